@@ -472,7 +472,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "HTTP and gRPC requests in the selected time range that failed because of a missing leader, a timeout, overload, a full disk or an internal error. Normal: 0. The rows 'HTTP' and 'etcd API' show all status codes. Requests that reach no member cannot be counted, so the number is unknown while all members are down. Members of release 0.3.0 do not report it.",
+       "description": "HTTP and gRPC requests in the selected time range that failed because of a missing leader, a timeout, overload, a full disk or an internal error. Normal: 0. The rows 'HTTP' and 'etcd API' show all status codes. Requests that reach no member cannot be counted, so the number is unknown while all members are down.",
        "fieldConfig": {
         "defaults": {
          "mappings": [],

@@ -238,11 +238,7 @@ def _check_exit(ended: ReadOnlyManifest) -> None:
     try:
         outcome = JobOutcome.model_validate_json(message)
     except ValidationError:
-        if "validation error for Order" in message:
-            text = "the operator's image is too old to list backups: upgrade the operator, or use --operator-image"
-        elif "input_value='rehearse'" in message:
-            text = "the operator is too old to restore from an archive: upgrade the operator"
-        elif ended.get("reason") == "OOMKilled":
+        if ended.get("reason") == "OOMKilled":
             text = (
                 "the Pod that lists the backups ran out of memory: use a longer prefix, or increase the Pod's memory "
                 "limit with --overrides"

@@ -122,9 +122,6 @@ def _request_recovery(
 ) -> None:
     """Requests a recovery unless one is in progress, and waits until it finishes. Raises CommandError."""
     recovery = _parse_status(cluster).recovery
-    if jump != DEFAULT_JUMP and _parse_status(cluster).known_revision is None:
-        why = "the operator does not support --bump-revision and --min-revision: upgrade the operator and its CRDs"
-        raise CommandError(why, USAGE)
     if recovery is None or recovery.outcome:
         if why := _explain_paused(cluster) or refusal(cluster):
             raise CommandError(why, reason="not_needed")

@@ -130,32 +130,18 @@ class MemberClient:
 
     @asynccontextmanager
     async def snapshot_file(self, endpoint: Endpoint, state_bytes: int) -> AsyncIterator[httpx.Response]:
-        """Yields a response that streams a fresh snapshot. Raises MemberError if the request fails.
-
-        A member that runs an older version does not serve snapshots on its peer port. For such a member, the request
-        falls back to the client port. This fallback works only while authentication is disabled.
-        """
+        """Yields a response that streams a fresh snapshot. Raises MemberError if the request fails."""
         client, headers = await self._client(endpoint), {"Authorization": f"Bearer {endpoint.token}"}
-        routes: tuple[tuple[int, str, dict[str, str]], ...] = (
-            (names.PEER_PORT, "/admin/snapshot", headers),
-            (names.CLIENT_PORT, "/v1/snapshot?fresh=true", {}),
-        )
+        url, extensions = f"{url_of(endpoint, names.PEER_PORT)}/admin/snapshot", _build_extensions(endpoint)
         timeout = httpx.Timeout(copy_seconds(state_bytes), connect=5.0)  # The member first copies its state.
-        for port, path, sent in routes:
-            url, extensions = url_of(endpoint, port), _build_extensions(endpoint)
-            try:
-                async with client.stream(
-                    "GET", url + path, headers=sent, timeout=timeout, extensions=extensions
-                ) as response:
-                    if response.status_code == 405 and port == names.PEER_PORT:
-                        continue
-                    if not response.is_success:
-                        await response.aread()
-                        raise _parse_error_response(response)
-                    yield response
-                    return
-            except httpx.HTTPError as error:
-                raise _convert_transport_error(error) from error
+        try:
+            async with client.stream("GET", url, headers=headers, timeout=timeout, extensions=extensions) as response:
+                if not response.is_success:
+                    await response.aread()
+                    raise _parse_error_response(response)
+                yield response
+        except httpx.HTTPError as error:
+            raise _convert_transport_error(error) from error
 
     async def _call(
         self,

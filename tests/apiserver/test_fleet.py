@@ -95,12 +95,11 @@ async def test_watch_invalidates_the_cache_across_reconnections(real: Port, monk
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", [releases.V0_3_0, releases.NEWEST])
 async def test_released_operator_and_this_one_respect_each_others_lease(
-    real: Port, server: ApiServer, tmp_path: pathlib.Path, release: str
+    real: Port, server: ApiServer, tmp_path: pathlib.Path
 ) -> None:
     """See safety rule 44 (one operator per cluster). Five standby reconciles take longer than a Lease lasts."""
-    released, scope = releases.python(release, tmp_path), {"watch_namespace": real.namespace}
+    released, scope = releases.python(releases.NEWEST, tmp_path), {"watch_namespace": real.namespace}
     await real.kube.create(cluster(real))
     with start(server.kubeconfig, released, identity="old", **scope) as old:
         await until(lambda: old.count_reconciles("ok"))

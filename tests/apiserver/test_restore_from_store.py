@@ -38,6 +38,7 @@ from oarlock_operator.backups.worker.stores import open_store
 from oarlock_operator.controller import act, observe
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner.children import plan_children
+from oarlock_operator.planner.saved_field_managers import build_managers_patch
 from oarlock_operator.state.observed import ObservedState
 
 pytestmark = pytest.mark.long
@@ -52,6 +53,7 @@ class Site:
     namespace: str
     root: Path
     pods: list[dict[str, Any]]  # that were run
+    reinstates_managers: bool = False  # The operator does that before a restore starts.
 
     def path(self, plural: str) -> str:
         return f"{'/api/v1' if plural == 'pods' else f'/apis/{names.API_VERSION}'}/namespaces/{self.namespace}/{plural}"
@@ -71,6 +73,9 @@ class Site:
                 self._report("pods", pod, {"phase": "Running", "containerStatuses": [container]})
         for cluster in self.items(names.PLURAL):
             if "bootstrap" in cluster["spec"] and "restore" not in cluster["status"]:
+                if self.reinstates_managers and (patch := build_managers_patch(cluster["metadata"])):
+                    path, merge = f"{self.path(names.PLURAL)}/three", {"Content-Type": "application/merge-patch+json"}
+                    self.server.http.patch(path, json=patch, headers=merge).raise_for_status()
                 done = {"reason": "Restored", "message": "Done.", "keys": 3}
                 self._report(names.PLURAL, cluster, {"restore": done, "conditions": [AVAILABLE]})
 
@@ -205,7 +210,7 @@ def assert_values_can_be_removed(site: Site, tool: str) -> None:
 @pytest.mark.parametrize("tool", ["helm", "kubectl apply", "kubectl apply --server-side"])
 @pytest.mark.long
 def test_restore_in_place_keeps_the_field_managers(site: Site, tool: str) -> None:
-    """No operator reinstates the managers here, so the command does."""
+    site.reinstates_managers = True
     deploy(site, tool, REMOVED_LATER, {"team": "a"})
     site.shell.check(f"kubectl scale raft/three --replicas=5 -n {site.namespace}")
     (before,) = site.items(names.PLURAL)

@@ -43,8 +43,8 @@ FAULT_PROFILES = (
     FaultRates(stale=0.03, timeout=0.03, rejected=0.05, lost=0.05, crash=0.05, background_step=0.1, task_switch=0.2),
 )
 IMAGES = (
-    "oarlock/node:0.2.0",
-    "oarlock/node:0.2.0",
+    "oarlock/node:0.7.0",
+    "oarlock/node:0.7.0",
     "oarlock/node:bad",
     "oarlock/node:crash",
     "oarlock/node:late",
@@ -106,7 +106,6 @@ class Scenario:
         self.sim = FaultySim(self.rng.choice((1, 2, 3, 3, 3, 5)), seed=self.seed, spec=spec)
         self.sim.network_disks = self.rng.random() < 0.3
         self.sim.max_drain_delay = 10.0
-        self.sim.knows_drains = self.seed % 8 != 6
         self.sim.drains_hang = self.seed % 8 == 7  # This fault is never healed.
         self.sim.counts = self.counts
         self.sim.watch.append(self.count)
@@ -131,7 +130,7 @@ class Scenario:
     def start_operator(self, *, uses_lease: bool = True) -> None:
         """Starts an operator. Unless `uses_lease` is set, it acts without acquiring the Lease."""
         self.started_operators += 1
-        image = "oarlock/node:test" if self.started_operators % 3 else "oarlock/node:0.3.0"
+        image = "oarlock/node:test" if self.started_operators % 3 else "oarlock/node:0.7.1"
 
         def add_cache(direct: FakeKube) -> CachingClient:
             if not uses_lease:

@@ -56,10 +56,10 @@ async def test_a_corrected_image_reaches_a_ready_pod_and_one_that_is_not() -> No
     sim.edit(image="oarlock/node:bad")
     sim.delete_pod(0)
     sim.objects[("StatefulSet", NAME)]["spec"]["template"]["spec"]["containers"][0]["image"] = "oarlock/node:bad"
-    sim.edit(image="oarlock/node:0.2.0")
+    sim.edit(image="oarlock/node:0.7.0")
     await sim.run(40, reconciler)
     images = [pod["spec"]["containers"][0]["image"] for (kind, _), pod in sim.objects.items() if kind == "Pod"]
-    assert images == ["oarlock/node:0.2.0"] * 2
+    assert images == ["oarlock/node:0.7.0"] * 2
 
 
 async def test_cluster_restored_from_a_backup_is_never_bootstrapped_empty() -> None:

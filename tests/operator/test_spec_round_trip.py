@@ -69,7 +69,6 @@ def replace_spec(resource: Manifest, spec: Manifest) -> None:
 class RunningCluster(AuthSim):
     def __init__(self) -> None:
         super().__init__(1)
-        self.cluster_version = 4
         self.operator = self.reconciler()
 
     async def converge(self) -> int:

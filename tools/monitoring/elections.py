@@ -27,7 +27,7 @@ def elections(aggregate: Callable[..., str], selector: str, window: str, lookbac
 
     before, first, last = terms("oarlock_raft_leader_term", ID)
     exact = aggregate("sum", f"clamp_min({last}\n  - ({before}\n  or {first}), 0)")
-    # Release 0.3.0 exports no cluster ID. Its plain term is used if the window starts before the upgrade.
+    # Only a member with a leader exports the cluster ID. The plain term is used if the window starts without one.
     old_before, old_first, old_last = terms("oarlock_raft_term")
     return (
         f"(clamp_min({old_last}\n  - {old_before}, 0)\n  unless ignoring ({ID}) {before})\n"

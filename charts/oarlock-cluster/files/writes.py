@@ -17,7 +17,7 @@ MOUNT = pathlib.Path("/var/run/secrets/kubernetes.io/serviceaccount")
 SECONDS = 200.0  # less than the 5-minute timeout of `helm test`
 SERVICE_SECONDS = 15.0  # for each of the three commands; together with SECONDS, still less than 5 minutes
 KEY = "helm-test"
-CUSTOM_MACHINE = "this cluster runs the state machine"  # Members of older releases use the same words.
+CUSTOM_MACHINE = "this cluster runs the state machine"
 
 
 class CustomMachine(Exception):

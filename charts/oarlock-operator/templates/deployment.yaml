@@ -97,8 +97,7 @@ spec:
             failureThreshold: 3
           readinessProbe:
             httpGet:
-              # Equivalent to /readyz. If image.tag selects an older image without /readyz, it treats this as /healthz.
-              path: /healthz?ready
+              path: /readyz
               port: metrics
             periodSeconds: 5
             timeoutSeconds: 5

@@ -114,7 +114,7 @@ class Tunnel:
         finally:
             writer.close()
         if status == b"404":
-            raise CommandError(f"{route.pod} has no console; upgrade the cluster's image")
+            raise CommandError(f"{route.pod} has no console; run: kubectl raft status {self._name}")
         if status == b"403":
             raise CommandError(f"{route.pod} requires a client certificate; give --cert-file and --key-file")
         if status != b"200":

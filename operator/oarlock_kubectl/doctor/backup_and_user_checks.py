@@ -63,7 +63,7 @@ def check_backups(observed: ObservedCluster) -> Iterator[Finding]:
 
 
 def check_archive(observed: ObservedCluster) -> Iterator[Finding]:
-    """Reports an archiver that does not work, including one that an older operator ignores."""
+    """Reports an archiver that does not work."""
     archiving = _find_condition(observed.cluster, ARCHIVING)
     if (
         "archive" not in observed.cluster["spec"]

@@ -17,7 +17,7 @@ from oarlock.base.stdio import printable
 from oarlock.cli.backup.revision_options import BumpRevisionOption, MinRevisionOption, revision_notes
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import OutputOption
-from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note, print_result
+from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note, print_result
 from oarlock.cli.safe_text import plural
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock_kubectl import store_options
@@ -206,12 +206,6 @@ def _follow_restore(kubectl: Kubectl, cluster: ReadOnlyManifest, end: float, out
     restore_status = final_status.restore
     if restore_status is not None and restore_status.reason == "RestoreFailed":
         raise CommandError(restore_status.message, reason="restore_failed")
-    if read_requested_jump(cluster) != DEFAULT_JUMP and final_status.known_revision is None:
-        text = (
-            f"{name} was restored, but the operator is too old to apply bumpRevision and minRevision. Upgrade the "
-            "operator, and restore again before clients connect"
-        )
-        raise CommandError(text, UNKNOWN, reason="restore_failed")
     clean_up(kubectl, name, uid)
     result = restore_status.model_dump(include={"location", "keys", "revision"}) if restore_status is not None else {}
     if restore_status is not None and restore_status.reason == "Restored":
@@ -283,8 +277,8 @@ def clean_up(kubectl: Kubectl, name: str, uid: str) -> None:
 
     * `spec.bootstrap` would restore the old backup again if the cluster were exported and re-created.
     * Some fields would stay owned by the field manager of `kubectl create`, so a later server-side apply would report
-      conflicts. After a restore in place, the earlier field managers take its place. The operator has normally
-      reinstated them already, but an older operator does not.
+      conflicts. After a restore in place, the earlier field managers take its place, and the operator
+      reinstates them.
 
     A failure only prints a warning, because the restore itself has succeeded.
     """
@@ -311,10 +305,8 @@ def build_cleanup_patch(cluster: ReadOnlyManifest, uid: str) -> list[dict[str, A
     steps: list[dict[str, Any]] = [{"op": "test", "path": "/metadata/uid", "value": uid}]
     if "bootstrap" in cluster["spec"]:
         steps.append({"op": "remove", "path": "/spec/bootstrap"})
-    if (saved := build_managers_patch(cluster["metadata"])) is not None:
-        merged = cluster["metadata"]["annotations"] | saved["metadata"]["annotations"]
-        meta = saved["metadata"] | {"annotations": {key: value for key, value in merged.items() if value is not None}}
-        return steps + [{"op": "replace", "path": f"/metadata/{key}", "value": value} for key, value in meta.items()]
+    if build_managers_patch(cluster["metadata"]) is not None:
+        return steps  # The operator needs the entry of `kubectl create` to reinstate the earlier managers.
     if any(entry["manager"] == RESTORER for entry in cluster["metadata"].get("managedFields", ())):
         return steps  # An entry of `kubectl create` is now one of the earlier managers.
     for index, entry in reversed(list(enumerate(cluster["metadata"].get("managedFields", ())))):

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from oarlock.base.stdio import printable
-from oarlock.cluster.revision_jump import MARGIN, RevisionJump
+from oarlock.cluster.revision_jump import RevisionJump
 from oarlock_kubectl.restore.source import VerifiedBackup
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
@@ -119,14 +119,11 @@ def build_revision_fields(
     """Returns the fields of `spec.bootstrap.restore` that make the cluster `name` exceed all its known revisions.
 
     `old` holds the RaftCluster that is replaced, if there is one. The operator adds the revisions of the RaftBackups.
-    A known revision is omitted if the default jump exceeds it by far, because an older CRD would reject the field.
     """
     known_revision = backup.known_revision if backup is not None and backup.cluster == name else 0
     for cluster in old:
         status = Status.model_validate(cluster.get("status") or {})
         restored = status.restore.revision if status.restore is not None else 0
         known_revision = max(known_revision, status.known_revision or 0, restored, read_requested_jump(cluster).minimum)
-    if not jump.bump and known_revision < (backup.revision if backup is not None else 0) + MARGIN // 2:
-        known_revision = 0
     desired = {"bumpRevision": jump.bump, "minRevision": max(jump.minimum, known_revision)}
     return {field: value for field, value in desired.items() if value}

@@ -352,8 +352,8 @@ class Usage:
     """Declares where the value of a `Spec` field goes. Every field has exactly one `Usage`."""
 
     recorded: bool = True  # whether a backup records the field, so that a restored cluster inherits it
-    # The environment variable that passes the value to the members. Older images ignore an unknown variable, whereas
-    # they would reject an unknown argument.
+    # The environment variable that passes the value to the members. The previous release ignores an unknown variable,
+    # whereas it would reject an unknown argument.
     variable: str = ""
     omit: bool | None = None  # the member's default for a switch; the variable is not set for this value
 

@@ -22,7 +22,7 @@ from .archive import ArchiveStatus
 from .base import Model
 from .spec import Resources
 
-# `kubectl raft doctor` recognizes a repeated step by this phrase in a message, also from older operators.
+# `kubectl raft doctor` recognizes a repeated step by this phrase in a message.
 WAIT_ENDS = "the wait ends when"  # Progressing contains this text if a request waits for a lasting fault.
 NO_LASTING_EFFECT = "no lasting effect"
 BLOCKED = "its process is blocked, because it accepts connections but does not respond"

@@ -33,13 +33,13 @@ from oarlock.wire.admin_models import (
     DrainRequest,
     NotesRequest,
     ResetRequest,
+    TransferRequest,
 )
 
 from .. import names
 from ..admin_client import MemberClient, MemberError
 from ..api.base import Manifest, Model
 from ..diagnosis.copies import find_operator_secret
-from ..diagnosis.diagnose import iter_statuses
 from ..k8s.client import Kube, KubeError
 from ..planner import drain
 from ..planner.actions import (
@@ -239,8 +239,7 @@ async def perform_action(action: Action, world: ObservedState, kube: Kube, membe
         case StartDrain() | EndDrain():
             return await _drain(action, world, members)
         case Transfer(leader=leader, target=target, why=why):
-            leading = next(status for member, status in iter_statuses(world) if member.pod == leader)
-            await members.transfer(world.endpoint(leader), leading.transfer_request(target, action.reason))
+            await members.transfer(world.endpoint(leader), TransferRequest(target=target, reason=action.reason.value))
             return f"transferred leadership to {target}: {why}"
         case WriteTokens(live=live):
             tokens = {key: token or _generate_token() for key, token in action.tokens.items()}

@@ -48,7 +48,6 @@ from ..state.pod_status import (
     find_member_crash,
     find_pull_error,
     find_start_time,
-    keeps_crash_output,
     parse_timestamp,
     split_status,
 )
@@ -167,13 +166,7 @@ async def _read_pod_services(kube: Kube, world: ObservedState) -> dict[str, Mani
     An unrelated Service may already use a name that a per-Pod Service needs. Such a Service is included too.
     """
     cluster, selector = world.cluster, f"{names.CLUSTER_LABEL}={world.cluster.name}"
-    try:
-        listed = await kube.list("v1", "Service", cluster.namespace, selector)
-    except KubeError as error:
-        # The operator's older RBAC roles do not allow listing Services. Unused Services are then not deleted.
-        if error.status != 403:
-            raise
-        listed = []
+    listed = await kube.list("v1", "Service", cluster.namespace, selector)
     owned_services = [item for item in listed if is_owned(item, cluster) or is_orphaned(item, cluster)]
     services = {
         name: service
@@ -200,7 +193,7 @@ async def read_certificates(kube: Kube, world: ObservedState) -> ObservedState:
         (*CERTIFICATES, ("v1", "Secret", names.user_ca_secret)) if cluster.spec.has_user_certificates else CERTIFICATES
     )
     *objects, source, for_clients = await asyncio.gather(
-        *(_read_if_permitted(kube, api, kind, cluster.namespace, naming(cluster.name)) for api, kind, naming in own),
+        *(kube.get(api, kind, cluster.namespace, naming(cluster.name)) for api, kind, naming in own),
         kube.get("v1", "Secret", cluster.namespace, given) if given else skip_read(),
         kube.get("v1", client_ca.kind, cluster.namespace, client_ca.name) if client_ca is not None else skip_read(),
     )
@@ -209,20 +202,6 @@ async def read_certificates(kube: Kube, world: ObservedState) -> ObservedState:
             present[f"{kind}/{naming(cluster.name)}"] = live
     world = replace(world, children=present, given_certificate=source, client_ca=for_clients)
     return replace(world, surviving_cas=find_surviving_cas(world))
-
-
-async def _read_if_permitted(kube: Kube, api: str, kind: str, namespace: str, name: str) -> Manifest | None:
-    """Reads an object.
-
-    A ConfigMap is treated as missing if reading it is forbidden (403), because the RBAC roles of older releases do not
-    permit reading ConfigMaps.
-    """
-    try:
-        return await kube.get(api, kind, namespace, name)
-    except KubeError as error:
-        if error.status != 403 or kind != "ConfigMap":
-            raise
-        return None
 
 
 async def query_members(members: MemberClient, world: ObservedState) -> ObservedState:
@@ -511,7 +490,6 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
         initializing=_is_initializing(raw),
         timing=timing_of_pod(raw),
         image=find_member_container(raw).get("image", ""),
-        keeps_crash_output=keeps_crash_output(raw),
     )
 
 

@@ -187,10 +187,6 @@ async def _send_call(call: AdminCall, world: ObservedState, members: MemberClien
     try:
         return await members.step(world.endpoint(pod), call)
     except MemberError as error:
-        if error.code == "no_such_route":
-            return AdminFailure(
-                "too_old", "its version is too old to be frozen; cancel the recovery, set a newer image, and try again"
-            )
         return AdminFailure("" if error.code == "unreachable" else error.code, error.why)
 
 

@@ -2,7 +2,7 @@
 
 That report is built only from the error and the raw RaftCluster. The cluster is not interpreted, because doing so
 may be what caused the failure. The report repeats the rest of the status, and uses the usual field manager. With a
-separate manager, an older operator could not remove the conditions that it does not know.
+separate manager, the previous release could not remove the conditions that it does not know.
 """
 
 from __future__ import annotations

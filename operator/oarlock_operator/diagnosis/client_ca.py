@@ -1,8 +1,7 @@
 """Checks that the client CA in `spec.tls.clientCA` is usable, and that the members enforce it. This module is pure.
 
-The Pod template passes the client CA as an argument, not as an environment variable. An image that is too old rejects
-the unknown argument and exits. An environment variable would be unsafe, because such an image would ignore it and serve
-clients without checking their certificates.
+The Pod template passes the client CA as an argument, not as an environment variable. A member that does not know the
+argument exits, whereas it would ignore a variable and serve clients without checking their certificates.
 """
 
 from __future__ import annotations
@@ -19,20 +18,17 @@ from oarlock.tls.checks import overlaps
 
 from ..api.base import Manifest
 from ..api.spec import ClientCa
-from ..resources.statefulset import read_requested_image
 from ..state.observed import ObservedState
-from .kept_image import find_kept_image
 
 UNUSABLE: Final = "ClientCAUnusable"
 NOT_ENFORCED: Final = "ClientCANotEnforced"
-_USAGE_ERROR: Final = "exit code 2"  # A member exits with this code if it does not know an argument.
 
 
 def find_obstacle(world: ObservedState) -> str:
     """Returns a sentence that explains why a member would not start with the client CA, or an empty string."""
     if world.cluster.spec.client_ca is None:
         return ""
-    return _explain_unusable(world) or (_explain_too_old(world) if _runs_old_image(world) else "")
+    return _explain_unusable(world)
 
 
 def find_problem(world: ObservedState) -> tuple[str, str] | None:
@@ -47,8 +43,6 @@ def find_problem(world: ObservedState) -> tuple[str, str] | None:
     effect = f"Client certificates are not verified by {', '.join(unverifying_pods)}." if unverifying_pods else ""
     if why := _explain_unusable(world):
         return UNUSABLE, f"{why} {effect}".strip()
-    if _runs_old_image(world) or _rejected_the_argument(world):
-        return NOT_ENFORCED, f"{_explain_too_old(world)} {effect}".strip()
     if unverifying_pods:
         return (
             NOT_ENFORCED,
@@ -56,32 +50,6 @@ def find_problem(world: ObservedState) -> tuple[str, str] | None:
             "Progressing.",
         )
     return None
-
-
-def _explain_too_old(world: ObservedState) -> str:
-    return (
-        f"The image {_resolve_image(world)} does not support spec.tls.clientCA, so set spec.image to a newer release."
-    )
-
-
-def _resolve_image(world: ObservedState) -> str:
-    return find_kept_image(world) or world.cluster.spec.image or world.default_image
-
-
-def _runs_old_image(world: ObservedState) -> bool:
-    """Returns True if the members already run the requested image, and that image does not support a client CA."""
-    statuses = [observation.status for observation in world.observations if observation.status is not None]
-    if world.statefulset is None or not statuses or world.cluster.status.operation is not None:
-        return False
-    image = read_requested_image(world.statefulset)
-    return image == _resolve_image(world) and all(status.client_authorities is None for status in statuses)
-
-
-def _rejected_the_argument(world: ObservedState) -> bool:
-    rollout = world.cluster.status.rollout
-    if rollout is not None and rollout.failed_reason.endswith(_USAGE_ERROR):
-        return True
-    return any(pod.crash is not None and pod.crash.why == _USAGE_ERROR and not pod.ready for pod in world.pods)
 
 
 def _explain_unusable(world: ObservedState) -> str:

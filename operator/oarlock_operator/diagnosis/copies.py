@@ -4,18 +4,15 @@ A cluster's *scope* is `NAMESPACE/NAME`. Data, Pod templates and credentials rec
 
 * A copy has the node IDs and the peer URLs of the original cluster, but the operator always treats it as a different
   cluster.
-* A copy never uses the cluster token or the CA of the original cluster. Members of older versions cannot detect that
-  their data was copied, but the different credentials still keep the two clusters apart.
+* A copy never uses the cluster token or the CA of the original cluster.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from oarlock.cluster.quorum_size import quorum
 from oarlock.cluster.scope import scope_of
 from oarlock.tls import certificate_infos, matches_host
-from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
+from oarlock.wire.admin_models import ConfigurationModel
 
 from .. import names
 from ..api.base import Manifest
@@ -59,22 +56,8 @@ def find_original(world: ObservedState, cluster_id: str) -> str:
     differs from `cluster_id`.
     """
     statuses = [observation.status for observation in world.observations if observation.status is not None]
-    scopes = [
-        scope for status in statuses if cluster_id in ("", status.cluster_id) for scope in _scopes_of_data(status)
-    ]
+    scopes = [status.copied_from or "" for status in statuses if cluster_id in ("", status.cluster_id)]
     return next((scope for scope in (*scopes, *(pod.scope for pod in world.pods)) if is_foreign(world, scope)), "")
-
-
-def _scopes_of_data(status: StatusResponse) -> Iterator[str]:
-    """Yields the `NAMESPACE/NAME` of each cluster that a member's data may have come from.
-
-    A member normally reports the cluster that its data was copied from, but older versions do not. The function
-    therefore also checks the member's peer URL in its Raft configuration, which still names the original cluster.
-    """
-    yield status.copied_from or ""
-    for member in status.configuration.member_records if status.configuration is not None else ():
-        if member.id == status.node_id:
-            yield scope_of(member.peer_url)
 
 
 def find_restored_voters(

@@ -27,6 +27,7 @@ from .copies import find_original, find_restored_voters
 from .disk_loss import find_disk_loss
 from .faults import Fault, find_faults, is_creation_rejected
 from .hibernation import is_hibernated, replicas_before
+from .old_release import is_stopped_for_upgrade
 from .storage_class import is_changing_class
 from .tls_migration import parse_log_position
 
@@ -91,7 +92,7 @@ def diagnose(world: ObservedState) -> Diagnosis:
     # A leader in a copy is ignored, because its configuration still lists the members of the original cluster.
     leader = None if original else _find_leader(world, cluster_id)
     configuration = _find_configuration(world, leader, cluster_id)
-    if is_hibernated(world, configuration):
+    if is_hibernated(world, configuration) or is_stopped_for_upgrade(world):
         return _diagnose_hibernated(world, cluster_id, configuration)
     confirmed = (
         leader is not None and configuration is not None and configuration.committed and not configuration.outgoing

@@ -26,7 +26,7 @@ def find_kept_image(world: ObservedState) -> str:
         may_keep = cluster.annotations.get(names.KEEP_REPOSITORY_ANNOTATION) == "true"
     else:
         may_keep = world.keeps_repositories
-    if not may_keep or not (current := _find_current_image(world)).startswith(f"{FORMER_REPOSITORY}:"):
+    if not may_keep or not (current := find_current_image(world)).startswith(f"{FORMER_REPOSITORY}:"):
         return ""
     tag = (cluster.spec.image or world.default_image).rpartition("/")[2].partition(":")[2]
     return current if not cluster.spec.image and tag == __version__ else f"{FORMER_REPOSITORY}:{tag or 'latest'}"
@@ -44,7 +44,8 @@ def explain(world: ObservedState) -> str:
     )
 
 
-def _find_current_image(world: ObservedState) -> str:
+def find_current_image(world: ObservedState) -> str:
+    """Returns the image of the StatefulSet or else of the Pods, or an empty string if neither exists."""
     if (live := world.statefulset or world.last_statefulset) is not None:
         return read_requested_image(live)
     return world.pods[0].image if world.pods else ""

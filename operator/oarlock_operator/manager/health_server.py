@@ -50,8 +50,6 @@ def build_application(registry: CollectorRegistry, check_liveness: Probe, unread
         path = environ.get("PATH_INFO", "")
         if path == "/metrics":
             return metrics(environ, start_response)
-        if path == "/healthz" and environ.get("QUERY_STRING") == "ready":
-            path = "/readyz"  # the chart uses /healthz?ready because older images have no /readyz
         why = probes[path]() if path in probes else "not found; this port serves /metrics, /healthz and /readyz"
         line = "200 OK" if not why else "503 Service Unavailable" if path in probes else "404 Not Found"
         start_response(line, [("Content-Type", "text/plain; charset=utf-8")])

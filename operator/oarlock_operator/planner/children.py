@@ -28,6 +28,8 @@ from ..diagnosis import copies
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
 from ..diagnosis.disk_loss import must_discard
 from ..diagnosis.hibernation import is_resuming, list_ordinals, replicas_before
+from ..diagnosis.kept_image import find_current_image
+from ..diagnosis.old_release import find_old_release
 from ..diagnosis.rotation import can_skip
 from ..diagnosis.storage_class import has_different_class, has_unrecorded_substitute
 from ..resources import admin_secret, mutations, network_policy, pdb, pvc, recorded_defaults, services, statefulset
@@ -238,6 +240,8 @@ def _needs_apply(live: Manifest | None, manifest: Manifest) -> bool:
 
 
 def _plan_statefulset(world: ObservedState, diagnosis: Diagnosis, hibernated_replicas: int) -> Iterator[ChildStep]:
+    if find_old_release(world) and not find_current_image(world):
+        return  # The old image is unknown, and the operator's default image would upgrade the data without a request.
     template, defaults = pod_templates.choose_to_write(world), recorded_defaults.read_defaults(world)
     manifest = statefulset.build_statefulset(
         world.cluster, diagnosis.replicas, template, world.statefulset, hibernated_replicas, defaults
@@ -450,7 +454,7 @@ def _recreate_statefulset(world: ObservedState, diagnosis: Diagnosis) -> Iterato
     # While a cluster awaits its final backup, the StatefulSet must stay. Without it, the cluster would not be managed.
     if cluster.awaits_final_backup or list_name_conflicts(world):
         return
-    if live is None or "deletionTimestamp" in live["metadata"]:
+    if live is None or "deletionTimestamp" in live["metadata"] or find_old_release(world):
         return
     template = pod_templates.render_spec(world)
     if pod_templates.read_live_hash(world) != template.hash:

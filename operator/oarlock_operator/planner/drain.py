@@ -84,7 +84,7 @@ def with_drain(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -
 def _find_serving_voters(world: ObservedState, diagnosis: Diagnosis) -> tuple[dict[str, Pod], dict[str, Drain | None]]:
     """Returns the Pods and the drain states of the voters that may have clients, by node ID.
 
-    The drain state is None if the member's release cannot be drained. A member whose disk is proven lost is omitted,
+    The drain state is None while the member's event loop is blocked. A member whose disk is proven lost is omitted,
     because its removal is urgent.
     """
     assert diagnosis.configuration is not None

@@ -36,7 +36,8 @@ def plan_health_drains(world: ObservedState, diagnosis: Diagnosis) -> list[Healt
         return []
     drains = []
     for member, status in iter_statuses(world):
-        if status.node_id not in diagnosis.voters.ids or status.drain_owners is None or member.pod.terminating:
+        is_blocked = status.drain_owners is None  # A member with a blocked event loop offers no drain.
+        if status.node_id not in diagnosis.voters.ids or is_blocked or member.pod.terminating:
             continue
         if has_health_drain(status) and status.node_id in diagnosis.participating:
             drains.append(HealthDrain(member.pod, status.node_id, 0.0))

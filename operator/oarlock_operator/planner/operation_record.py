@@ -30,14 +30,15 @@ from .actions import (
     WriteOperation,
 )
 from .rules.rolling_update import format_timestamp
+from .rules.upgrade_with_stop import NEEDS_STOP
 
 Goal = tuple[OperationType, str]
 
 CLASS_CHANGE_STEPS = ("ScaleOut", "ScaleIn", "ResetMember", "DeleteVolume")  # the steps of a storage class change
-# If a `Wait` has one of these reasons, no change of the membership or the volumes is left.
+# If a `Wait` has one of these reasons, no change of the membership or the volumes is left or permitted.
 DONE = (
     *("Idle", "RolledBack", "TemplateRefused", "CertificateMissing", "StorageClassDiffers"),
-    *("RotatingToken", "WaitingForOtherClusters", "RollingUpdate"),
+    *("RotatingToken", "WaitingForOtherClusters", "RollingUpdate", NEEDS_STOP),
 )
 
 

@@ -5,8 +5,9 @@ A gate stops all later rules while it waits. The gates and the repairs that need
 1. If a cluster is being deleted, it is left to garbage collection. The operator also leaves a cluster alone if it is
    paused or hibernated, or if its cluster token is missing. If a user has requested a quorum recovery, nothing else
    happens until the cluster has a leader again.
-2. If the members report different cluster IDs, a user must choose which cluster to keep. If the IDs agree, the operator
-   removes a Pod that has displaced a voter, and recreates the outdated Pods of members that are not running.
+2. If the members report different cluster IDs, a user must choose which cluster to keep. If they run an old release, a
+   user must upgrade them with a stop. Otherwise, the operator removes a Pod that has displaced a voter, and recreates
+   the outdated Pods of members that are not running.
 3. If the cluster is a copy or runs on restored volumes, the operator waits until a user requests a recovery. If the
    cluster does not exist yet, the operator bootstraps it or adopts the cluster on the volumes.
 4. The remaining rules require a leader that has proven its quorum with a barrier, and a committed configuration.
@@ -52,6 +53,7 @@ from .rules.scale_up import add_members, report_withdrawal, wait_for_learners
 from .rules.snapshots import plan_snapshot
 from .rules.storage_class import change_storage_class, report_class_change
 from .rules.tls import report_ca_rotation, update_member_urls, wait_for_certificate
+from .rules.upgrade_with_stop import advise_while_hibernated, prepare_upgrade, wait_for_stop
 from .rules.volume_replacement import drop_volumes, replace_volumes
 from .rules.wait_for_detach import await_request
 
@@ -125,7 +127,7 @@ def _wait_while_hibernated(world: ObservedState, diagnosis: Diagnosis) -> Decisi
     return Wait(
         "Hibernated",
         "The cluster is hibernated. It has no Pods, but its volumes and other objects are kept. Set spec.hibernated to "
-        "false to resume.",
+        f"false to resume. {advise_while_hibernated(world)}".rstrip(),
         blocked=True,
     )
 
@@ -157,10 +159,12 @@ def _wait_while_uncommitted(world: ObservedState, diagnosis: Diagnosis) -> Decis
 _FIRST_RULES: tuple[Rule, ...] = (
     _wait_while_deleting,
     _wait_while_paused,
+    prepare_upgrade,
     _wait_while_hibernated,
     wait_for_token,
     recover_quorum,
     _wait_while_split,
+    wait_for_stop,
     make_room_for_voter,
     repair_pods,
     await_request,

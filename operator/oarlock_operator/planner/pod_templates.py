@@ -6,9 +6,10 @@ Invariants:
   Until then, any recreated Pod gets the old template.
 * If the template changes during hibernation, the change is postponed. The cluster resumes with its old template, and is
   then updated Pod by Pod.
+* While the members run an old release, the desired template is the one that the StatefulSet has. It changes only in an
+  upgrade with a stop (`rules/upgrade_with_stop.py`).
 * If the first updated member fails to start, its template is marked as failed. To retry that template, a user must
   first change the spec to a different template, and then change it back.
-* A cluster of an earlier release gets `KEEP_OUTPUT` only with its next rolling update.
 * The StatefulSet's `updateRevision` is trusted only after the StatefulSet controller has observed the current
   generation.
 * A Pod is never compared with a template, so an admission policy that changes Pods causes no restart.
@@ -21,20 +22,22 @@ from ..api.base import Manifest
 from ..diagnosis import client_ca
 from ..diagnosis.copies import has_foreign_template
 from ..diagnosis.hibernation import START_SECONDS, is_resuming
-from ..diagnosis.kept_image import find_kept_image
+from ..diagnosis.kept_image import find_current_image, find_kept_image
+from ..diagnosis.old_release import find_old_release
 from ..diagnosis.tls_migration import can_reach_peers, choose_stage
 from ..resources import mutations, recorded_defaults
-from ..resources.statefulset import Template, build_template, read_requested_image, without_crash_output
+from ..resources.statefulset import Template, build_template, read_requested_image
 from ..state.observed import ObservedState, Pod
-from ..state.pod_status import find_member_container, keeps_crash_output
+from ..state.pod_status import find_member_container
 from ..state.timing import describe_conflict, timing_of_pod, timing_of_spec
 from ..state.tls_stage import stage_of_template
 from . import certificates, user_certificates
 
 
 def render_spec(world: ObservedState) -> Template:
-    """Returns the template that the spec requests."""
-    cluster = world.cluster.with_spec(image=kept) if (kept := find_kept_image(world)) else world.cluster
+    """Returns the template that the spec requests. Members of an old release keep their image."""
+    kept = find_current_image(world) if find_old_release(world) else find_kept_image(world)
+    cluster = world.cluster.with_spec(image=kept) if kept else world.cluster
     return build_template(cluster, world.default_image, choose_stage(world), recorded_defaults.read_defaults(world))
 
 
@@ -46,6 +49,8 @@ def has_failed(world: ObservedState) -> bool:
 
 def choose_desired(world: ObservedState) -> Template:
     """Returns the template that the spec requests, or the last good template if the requested template has failed."""
+    if find_old_release(world):
+        return render_spec(world) if world.statefulset is None else _read_live_template(world.statefulset)
     if not has_failed(world):
         return render_spec(world)
     rollout = world.cluster.status.rollout
@@ -62,13 +67,18 @@ def choose_to_write(world: ObservedState) -> Template:
     desired, live = choose_desired(world), world.statefulset
     if has_foreign_template(world):  # The template was copied from another namespace, and no Pod can run with it.
         return render_spec(world)
-    if live is None:  # The Pods of a StatefulSet that is being recreated must not become outdated.
-        return desired if all(pod.keeps_crash_output for pod in world.pods) else without_crash_output(desired)
-    if read_live_hash(world) == desired.hash:
-        return desired if keeps_crash_output(live["spec"]["template"]) else without_crash_output(desired)
-    if is_recorded(world) and not _is_update_postponed(world):
+    if live is None or read_live_hash(world) == desired.hash or _starts_afresh(world):
         return desired
-    return Template(read_live_hash(world), _strip_creation_time(live["spec"]["template"]))
+    return desired if is_recorded(world) and not _is_update_postponed(world) else _read_live_template(live)
+
+
+def _starts_afresh(world: ObservedState) -> bool:
+    """Returns True if a cluster resumes with `spec.image`, and has neither a Pod nor a recorded version to preserve."""
+    return is_resuming(world) and bool(world.cluster.spec.image) and not world.pods and not world.cluster.status.version
+
+
+def _read_live_template(live: Manifest) -> Template:
+    return Template(_read_hash(live), _strip_creation_time(live["spec"]["template"]))
 
 
 def find_requested_image(world: ObservedState, template: Template) -> str:

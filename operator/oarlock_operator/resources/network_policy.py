@@ -3,7 +3,7 @@
 The policy has an effect only if the Kubernetes network plugin enforces NetworkPolicies.
 
 * The client port (2379) is open to every source, unless `spec.networkPolicy.clientsFrom` is set. The sources of the
-  peer port are always admitted, because a Job backs up members of older releases through the client port.
+  peer port are always admitted.
 * The peer port (2380) is open to this cluster's members, the operator and the cluster's backup Jobs. The cluster token
   is the primary protection of this port, and the policy adds a second layer.
 * The metrics port (2381) is open to Pods in all namespaces, unless `spec.networkPolicy.metricsFrom` is set.

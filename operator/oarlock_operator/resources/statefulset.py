@@ -8,9 +8,7 @@
 * The probes never restart a member because of a long log replay, an unreachable peer, a lost quorum or a slow disk. The
   startup probe checks that the member has loaded its identity and opened its port. The liveness probe only checks that
   the event loop is responsive.
-* The template must work with the image of every release, because `spec.image` may name an old one. The exception is a
-  cluster that sets `spec.tls.clientCA`. If an old image cannot verify client certificates, it must fail to start with
-  that cluster's template.
+* The template must work with the image of the previous release, because `spec.image` may name it.
 """
 
 from __future__ import annotations
@@ -57,9 +55,7 @@ copied into another namespace, the two names differ, so its member finds no toke
 its volume or contacts the original cluster."""
 NAMESPACE_VARIABLE = "OARLOCK_POD_NAMESPACE"  # `spec.pod.env` cannot set names with this prefix.
 EVERY_ADDRESS = "*"
-"""The wildcard listen address for all IPv4 and IPv6 addresses. Older images accept it too, but listen only on
-IPv4. An empty string cannot be used, because the first release rejects it. `[::]` would fail on a kernel without
-IPv6."""
+"""The wildcard listen address for all IPv4 and IPv6 addresses. `[::]` would fail on a kernel without IPv6."""
 DRAIN_SECONDS = 3  # delays SIGTERM, so that the Pod's removal from the Service endpoints has time to propagate
 
 
@@ -134,17 +130,8 @@ def _build_template(
     if defaults.spread_over_zones:
         spread_over_zones(body["spec"], name, pod_settings)
     text = json.dumps(body, sort_keys=True, separators=(",", ":"))
-    body["spec"]["containers"][0] |= KEEP_OUTPUT  # It is not hashed, so that no cluster restarts only for this field.
+    body["spec"]["containers"][0] |= KEEP_OUTPUT  # Hashing it would change every stored hash, and restart all Pods.
     return Template(hashlib.sha256(text.encode()).hexdigest()[:16], body)
-
-
-def without_crash_output(template: Template) -> Template:
-    """Returns the template as release 0.4.0 rendered it, which has the same hash."""
-    member, *others = template.body["spec"]["containers"]
-    member = {key: value for key, value in member.items() if key not in KEEP_OUTPUT}
-    return Template(
-        template.hash, {**template.body, "spec": {**template.body["spec"], "containers": [member, *others]}}
-    )
 
 
 def build_sample_pod(name: str, namespace: str, template: Template) -> Manifest:
@@ -306,10 +293,7 @@ def _add_client_ca(body: Manifest, source: ClientCa) -> None:
 
 
 def _add_user_ca(body: Manifest, name: str) -> None:
-    """Adds the CAs of the RaftUsers' certificates to a Pod template, in place. The private key is not mounted.
-
-    An image that is too old ignores the variable. That is safe, because its member then accepts no such certificate.
-    """
+    """Adds the CAs of the RaftUsers' certificates to a Pod template, in place. The private key is not mounted."""
     (container,) = body["spec"]["containers"]
     container["env"].append({"name": "OARLOCK_TLS_TOKEN_CA", "value": f"{USER_CA_DIRECTORY}/{USER_CA_KEY}"})
     container["volumeMounts"].append({"name": "oarlock-user-ca", "mountPath": USER_CA_DIRECTORY, "readOnly": True})
@@ -371,7 +355,7 @@ def _build_container(name: str, namespace: str, image: str, resources: str, sche
             _build_field_variable("POD_UID", "metadata.uid"),
             _build_field_variable("POD_IP", "status.podIP"),
             _build_field_variable(NAMESPACE_VARIABLE, "metadata.namespace"),
-            # These keys of the admin Secret exist only during a token rotation. Older images ignore the variable.
+            # These keys of the admin Secret exist only during a token rotation.
             {"name": "OARLOCK_ACCEPT_TOKEN_FILE", "value": "/etc/oarlock/token/next:/etc/oarlock/token/previous"},
         ],
         "ports": [

@@ -116,7 +116,6 @@ class Pod:
     initializing: bool = False  # An init container has not finished. A backup tool may be filling the volume.
     timing: Timing = DEFAULT_TIMING
     image: str = ""  # the image of the member's container
-    keeps_crash_output: bool = True  # whether the kubelet copies the end of the member's log into the Pod's status
 
     @property
     def started(self) -> bool:

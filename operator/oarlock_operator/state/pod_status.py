@@ -217,11 +217,6 @@ def find_start_time(status: ReadOnlyManifest) -> float:
     return max((parse_timestamp(state.get("startedAt")) for state in running), default=0.0)
 
 
-def keeps_crash_output(pod: ReadOnlyManifest) -> bool:
-    """Returns whether the member's container in a Pod or a Pod template has `KEEP_OUTPUT`."""
-    return KEEP_OUTPUT.items() <= find_member_container(pod).items()
-
-
 def find_last_crash(status: ReadOnlyManifest) -> Crash | None:
     """Returns the Pod's last crash. Evictions (phase Failed) and Node restarts (reason Unknown) do not count."""
     if status.get("phase") == "Failed":

@@ -36,9 +36,11 @@ from ..api.status import (
 from ..diagnosis import auth_left_enabled, kept_image, snapshots
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis, iter_statuses
 from ..diagnosis.known_revision import compute_known_revision
+from ..diagnosis.old_release import is_downgraded
 from ..diagnosis.pod_diagnostics import describe_restart
 from ..planner import certificates, pod_templates
 from ..planner.actions import Decision
+from ..planner.rules import upgrade_with_stop
 from ..resources.admin_secret import request_of
 from ..state.observed import Cluster, MemberObservation, ObservedState
 from ..state.tls_stage import TlsStage
@@ -106,7 +108,7 @@ def build_status(
         # If no member responds, the membership is unknown. Keep the last value, because `kubectl scale` reads it.
         replicas=len(configuration.voters) if configuration is not None else cluster.status.replicas,
         ready_replicas=sum(pod.ready and not pod.terminating for pod in world.pods),
-        version=_find_lowest_version(members, cluster.status.version),
+        version="" if decision == upgrade_with_stop.STARTING else _find_lowest_version(world, diagnosis, members),
         cluster_version=(leading or cluster.status).cluster_version or None,
         held_cluster_version=(leading or cluster.status).held_cluster_version or None,
         machine_version=machine.active_version if machine else None,
@@ -265,9 +267,17 @@ def _describe_catch_up(node_id: str, diagnosis: Diagnosis) -> CatchUp:
     return CatchUp.BEHIND if leading.commit_index - peer.match_index > BEHIND_ENTRIES else CatchUp.CAUGHT_UP
 
 
-def _find_lowest_version(members: Iterable[MemberStatus], before: str) -> str:
-    """A voter that does not respond may still run the version `before`, so the result cannot rise without it."""
-    versions = [member.version or before for member in members if member.suffrage == "Voter"]
+def _find_lowest_version(world: ObservedState, diagnosis: Diagnosis, members: Iterable[MemberStatus]) -> str:
+    """A voter that does not respond may still run the recorded version, so the result cannot rise without it.
+
+    A downgraded member does not lower the result, because its update is rolled back.
+    """
+    before = world.cluster.status.version
+    if diagnosis.configuration is None:  # `members` only repeats the previous status.
+        return before
+    downgraded = {seen.pod.name for seen in world.observations if is_downgraded(world, seen)}
+    voters = (member for member in members if member.suffrage == "Voter" and member.pod not in downgraded)
+    versions = [member.version or before for member in voters]
     return min(filter(None, versions), key=parse_release, default=before)
 
 

@@ -8,7 +8,7 @@ from functools import partial
 from .. import names
 from ..api.base import Manifest
 from ..api.user import UserCondition, UserStatus
-from ..planner import pod_templates, user_certificates
+from ..planner import user_certificates
 from ..planner.rules.auth import is_accepted, is_certificate_registered, is_registered
 from ..resources.client_secrets import certificate_in, certificate_name_in, is_name_taken, is_up_to_date
 from ..state.observed import ObservedState
@@ -122,7 +122,7 @@ def _report_kept_token(world: ObservedState, access: ObservedAuth, user: User) -
 def _find_certificate_problem(world: ObservedState, access: ObservedAuth, user: User) -> tuple[str, str] | None:
     """Returns a reason and a message unless every responding member accepts the user's certificate."""
     cluster, live = world.cluster, access.secrets[user.key]
-    if why := user_certificates.explain_unavailable(world) or _explain_old_image(world):
+    if why := user_certificates.explain_unavailable(world):
         return "CertificateUnavailable", f"The token works, but a client certificate is not available. {why}"
     pair, name = certificate_in(cluster, user, live), certificate_name_in(cluster, user, live)
     if pair is None or not user_certificates.is_valid(world, pair) or not is_certificate_registered(user, name, access):
@@ -138,17 +138,6 @@ def _find_certificate_problem(world: ObservedState, access: ObservedAuth, user: 
             f"until the rolling update of RaftCluster {cluster.scope} has finished.",
         )
     return None
-
-
-def _explain_old_image(world: ObservedState) -> str:
-    """Returns a message if a member does not support a token CA although it already runs the image in the spec."""
-    if pod_templates.read_live_hash(world) != pod_templates.render_spec(world).hash:
-        return ""
-    for observation in world.observations:
-        status = observation.status
-        if status is not None and status.token_ca is None and pod_templates.is_updated(world, observation.pod):
-            return f"Version {status.version} is too old, so update spec.image of RaftCluster {world.cluster.scope}."
-    return ""
 
 
 def report_failure(why: str) -> ConditionValue:

@@ -16,9 +16,7 @@ from ..remedies import advise_on_stuck_pod, format_expansion_command
 from ..resources.pvc import describe_expansion
 from ..state.observed import ObservedState, Volume
 
-HIBERNATED = (
-    "The cluster is hibernated because spec.hibernated is true. No member is running, and all volumes are kept."
-)
+HIBERNATED = "The cluster is hibernated. No member is running, and all volumes are kept."
 
 
 class Verdict(NamedTuple):

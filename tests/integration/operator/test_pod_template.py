@@ -1,4 +1,4 @@
-"""The container of the pod template, run as the kubelet would run it, with these sources and with released ones."""
+"""The container of the pod template, run as the kubelet would run it, with these sources and the previous release."""
 
 from __future__ import annotations
 
@@ -81,14 +81,14 @@ class Pod:
 eventually = partial(wait_until, seconds=60, interval=0.1)
 
 
-VERSIONS = [releases.RELEASED[0], *releases.since(releases.V0_2_0), CURRENT]
+VERSIONS = [releases.NEWEST, CURRENT]
 
 
 @pytest.mark.ci_cases(CURRENT)
 @pytest.mark.parametrize("version", VERSIONS)
 def test_a_member_starts_and_listens(tmp_path: pathlib.Path, version: str, capfd: pytest.CaptureFixture[str]) -> None:
     pod = Pod(tmp_path, version, "default", **extreme_settings("maximum"))
-    hosts = ["127.0.0.1", "::1"] if version == CURRENT and socket.has_dualstack_ipv6() else ["127.0.0.1"]
+    hosts = ["127.0.0.1", "::1"] if socket.has_dualstack_ipv6() else ["127.0.0.1"]
     with pod.running():
         for host in hosts:
             for port in pod.ports.values():

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
-import subprocess
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import pytest
 from tests.operator.backups.store_support import DESTINATION, PROD, Members, order
-from tests.support import releases
 
 from oarlock_operator.backups.job_protocol import MANIFEST, NOT_OWNER, BackupManifest, BackupOwner, JobOrder, JobOutcome
 from oarlock_operator.backups.worker import stored_backups
@@ -92,12 +89,3 @@ async def test_find_returns_the_newest_backup_of_an_owner(tmp_path: Path, monkey
     assert (found.directory, found.location, found.taken.owned_by) == ("demo/1", "pvc://backups/demo/1", PROD)
     assert (await run(tmp_path, order("find", BackupOwner(namespace="prod", cluster="demo"), ""))).directory == "demo/2"
     assert (await run(tmp_path, order("find", BackupOwner(namespace="test", cluster="demo"), ""))).not_found
-
-
-@pytest.mark.slow
-async def test_release_0_2_0_reads_a_manifest_with_an_owner(tmp_path: Path) -> None:
-    taken = await run(tmp_path, order("take", PROD))
-    code = "import sys, oarlock_operator.backups.order as o; print(o.Taken.model_validate_json(sys.argv[1]).file)"
-    command = [*releases.python(releases.V0_2_0, tmp_path / "old"), "-c", code]
-    read = await asyncio.to_thread(subprocess.check_output, [*command, (tmp_path / "demo/1" / MANIFEST).read_text()])
-    assert read.decode().strip() == taken.file

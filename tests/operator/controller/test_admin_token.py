@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import base64
-from typing import Any
 
 import pytest
 from tests.operator import oracles
-from tests.operator.fake import admin_api
 from tests.operator.fake.api_server import token_of
 from tests.operator.fake.cluster import NAME, InvariantViolation, Sim
 
@@ -95,23 +93,6 @@ async def test_oracle_detects_members_that_reject_each_others_token() -> None:
     sim.tokens[next(iter(sim.tokens))] = ("another",)
     with pytest.raises(InvariantViolation, match="N20"):
         oracles.check_state(sim)
-
-
-async def test_a_member_that_cannot_accept_two_tokens_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Released images read their token once, and say nothing of it."""
-    sim = Sim(3)
-    reconciler = await sim.run()
-    before, real = token_of(sim), admin_api.status
-
-    def older(*arguments: Any) -> Any:
-        return real(*arguments).model_copy(update={"tokens": []})
-
-    monkeypatch.setattr(admin_api, "status", older)
-    sim.annotate(names.ROTATE_ANNOTATION, "1")
-    await sim.run(10, reconciler)
-    assert token_of(sim) == before
-    assert progressing(sim).reason == "RotatingToken"
-    assert "demo-2 (version 0.2.0 cannot reload its token; update its image)" in progressing(sim).message
 
 
 async def test_recreated_cluster_gets_a_new_token() -> None:

@@ -132,7 +132,7 @@ async def test_foreign_secret_keeps_its_data_and_gets_no_owner(monkeypatch: pyte
 
 
 def read_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Members of released images: a pod keeps the token that it started with."""
+    """Makes each Pod keep the token that it started with, as it does until the kubelet updates its files."""
     real = controllers.kubelet
 
     def kubelet(sim: Sim, pod: Any) -> bool:

@@ -277,8 +277,8 @@ async def test_manual_edit_is_not_mistaken_for_a_mutation() -> None:
 async def test_rewritten_image_of_the_former_repository_is_kept(kind: str) -> None:
     sim = Sim(1)
     sim.policies.append(rewrite_pods(kind))
-    await (await sim.run(12, sim.reconciler(image="oarlock/node:0.3.0"))).close()
+    await (await sim.run(12, sim.reconciler(image="oarlock/node:0.7.0"))).close()
     sim.edit(storage={"size": "2Gi"})  # The StatefulSet is re-created.
     await sim.run(12, sim.reconciler("next", f"localhost/oarlock/node:{__version__}", keeps_repositories=True))
-    assert (images(sim), disruptions(sim)) == ({f"{MIRROR}oarlock/node:0.3.0"}, [])
-    assert "keep the image oarlock/node:0.3.0" in condition_text(sim, "Degraded")
+    assert (images(sim), disruptions(sim)) == ({f"{MIRROR}oarlock/node:0.7.0"}, [])
+    assert "keep the image oarlock/node:0.7.0" in condition_text(sim, "Degraded")

@@ -23,7 +23,6 @@ from oarlock.tls.ca import new_ca
 from oarlock_operator import names
 from oarlock_operator.api.status import Status
 from oarlock_operator.controller import observe
-from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.planner.certificates import OLD_UNTIL, WriteCertificate, plan_step
 from oarlock_operator.state.observed import read_key_pair
 from oarlock_operator.state.tls_stage import TlsStage, stage_of_template
@@ -396,19 +395,6 @@ async def test_private_key_is_absent_from_the_repr_of_observed_state_and_steps()
     assert step.key_pair is not None
     for key in (step.key_pair.key.splitlines()[1].decode(), base64.b64encode(step.key_pair.key).decode()[:60]):
         assert key not in f"{world}{step}"
-
-
-async def test_tls_works_without_permission_for_config_maps(monkeypatch: pytest.MonkeyPatch) -> None:
-    sim = Sim(3, spec={"tls": {}})
-
-    async def before(verb: str, kind: str, name: str) -> None:
-        if kind == "ConfigMap":
-            raise KubeError(403, f"cannot {verb} configmaps")
-
-    monkeypatch.setattr(sim, "before", before)
-    await sim.run(60)
-    assert (stages(sim), urls(sim)) == ({"Required"}, {"https"})
-    assert "cannot apply configmaps" in condition_text(sim, "Progressing")
 
 
 async def test_cluster_without_tls_gets_no_tls_objects_or_settings() -> None:

@@ -46,7 +46,7 @@ async def recovered(sim: Sim, before: str, replicas: int = 3) -> None:
 
 
 @pytest.mark.parametrize("kinds", [DATA, EVERYTHING], ids=["data", "with-pods"])
-@pytest.mark.parametrize("old", [False, True], ids=["today", "last-release"])
+@pytest.mark.parametrize("old", [False, True], ids=["today", "objects-of-0.2"])
 async def test_a_copy_is_isolated_until_it_is_detached(
     kinds: tuple[str, ...], old: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -54,7 +54,6 @@ async def test_a_copy_is_isolated_until_it_is_detached(
     if old:
         as_written_by_the_last_release(prod)
     sim = restore(prod, kinds)
-    sim.knows_copies = not old
 
     def no_member_has_the_originals_credentials(_: str) -> None:
         for pod, _disk in sim.running():
@@ -71,7 +70,7 @@ async def test_a_copy_is_isolated_until_it_is_detached(
         assert f"a copy of prod/{NAME}" in condition_of(sim, kind).message
         assert f"kubectl raft detach {NAME} -n {NAMESPACE}" in condition_of(sim, kind).message
     states = {one["state"] for one in sim.objects[(names.KIND, NAME)]["status"]["members"]}
-    assert states == {"Isolated" if old else "Copied"}
+    assert states == {"Copied"}
     assert not sim.calls, "no member is changed before a person asks"
 
     await recovered(sim, bootstrap_record(prod)["clusterID"])

@@ -79,14 +79,6 @@ async def test_a_running_member_is_drained_before_it_is_replaced(cause: str) -> 
     assert await run_until(sim, operator, lambda: 2 in ready(sim)) < drain.TTL_SECONDS / 2
 
 
-async def test_a_member_of_an_older_release_is_removed_immediately() -> None:
-    sim, operator = await healthy(5)
-    sim.knows_drains = False
-    sim.scale(3)
-    await sim.run(2, operator)
-    assert sim.calls == ["configure 3+0"]
-
-
 @pytest.mark.parametrize("fault", ["never finishes", "rejects the request"])
 async def test_a_faulty_drain_only_delays_the_removal(monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
     async def reject(verb: str, kind: str, name: str) -> None:

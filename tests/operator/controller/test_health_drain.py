@@ -88,7 +88,6 @@ async def test_drain_outlasts_an_election_and_ends_with_the_isolation(impaired):
         stop_majority,
         pytest.param(lambda sim: sim.cut_off.update({"demo-0", "demo-1"}), id="all are isolated"),
         pytest.param(lambda sim: sim.impaired.update({"demo-1": "disk_hung"}), id="the others cannot commit"),
-        pytest.param(lambda sim: setattr(sim, "knows_drain_owners", False), id="release 0.5.0"),
     ],
 )
 async def test_isolated_member_stays_ready(obstacle):

@@ -18,7 +18,7 @@ from oarlock_operator.planner.operation_record import with_operation_record
 from oarlock_operator.planner.plan import plan
 from oarlock_operator.status.cluster_status import is_serving
 
-OLD, NEW = "oarlock/node:0.2.0", "oarlock/node:0.3.0"
+OLD, NEW = "oarlock/node:0.7.0", "oarlock/node:0.8.0"
 
 
 def pods(sim: Sim) -> list[str]:

@@ -10,7 +10,7 @@ from oarlock import __version__
 from oarlock_operator import names
 from oarlock_operator.controller.reconcile import Reconciler
 
-FORMER, DEFAULT = "oarlock/node:0.3.0", f"localhost/oarlock/node:{__version__}"
+FORMER, DEFAULT = "oarlock/node:0.7.0", f"localhost/oarlock/node:{__version__}"
 
 
 def images(sim: Sim) -> set[str]:
@@ -44,7 +44,7 @@ async def test_cluster_keeps_its_image_with_a_warning_until_the_spec_names_one()
     [
         (FORMER, "localhost/oarlock/node:9.0.0", True, "oarlock/node:9.0.0"),
         (FORMER, DEFAULT, False, DEFAULT),
-        ("localhost/oarlock/node:0.3.0", DEFAULT, True, DEFAULT),
+        ("localhost/oarlock/node:0.7.0", DEFAULT, True, DEFAULT),
     ],
     ids=["chosen-tag", "chosen-repository", "current-repository"],
 )

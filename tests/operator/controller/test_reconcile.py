@@ -288,7 +288,7 @@ async def test_cluster_deleted_before_bootstrap_can_be_created_again(image: str)
     assert [claim["metadata"]["labels"][names.CLUSTER_UID_LABEL] for claim in claims] == [uid] * 3
 
 
-@pytest.mark.parametrize("doubt", ["a member was there", "set aside", "an older image", "its owner is gone"])
+@pytest.mark.parametrize("doubt", ["a member was there", "set aside", "not scanned yet", "its owner is gone"])
 async def test_old_volume_that_may_have_held_data_blocks_bootstrap(doubt: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Who was wiped or reset calls itself empty too. What the message tells to do helps."""
     sim = Sim(3)
@@ -302,10 +302,10 @@ async def test_old_volume_that_may_have_held_data_blocks_bootstrap(doubt: str, m
         disk.quarantined = 1
     elif doubt == "its owner is gone":
         meta["ownerReferences"] = [names.owner(NAME, "another")]
-    elif doubt == "an older image":
+    elif doubt == "not scanned yet":
         real = admin_api.status
 
-        def older(*arguments: Any) -> StatusResponse:
+        def unscanned(*arguments: Any) -> StatusResponse:
             reported = real(*arguments)
             if reported.name != "demo-1":
                 return reported
@@ -313,7 +313,7 @@ async def test_old_volume_that_may_have_held_data_blocks_bootstrap(doubt: str, m
                 update={"storage": reported.storage.model_copy(update={"quarantines_known": False})}
             )
 
-        monkeypatch.setattr(admin_api, "status", older)
+        monkeypatch.setattr(admin_api, "status", unscanned)
     sim.make_cluster(3)
     reconciler = await sim.run(20)
     assert sim.groups == {}

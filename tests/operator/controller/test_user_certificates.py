@@ -184,11 +184,10 @@ async def test_copied_secret_loses_every_credential_of_the_original() -> None:
 
 @pytest.mark.parametrize(
     ("spec", "remedy"),
-    [({"tls": None}, "Enable TLS"), ({"tls": {}}, "Set spec.tls.userCertificates"), ({"image": "old:1"}, "spec.image")],
+    [({"tls": None}, "Enable TLS"), ({"tls": {}}, "Set spec.tls.userCertificates")],
 )
 async def test_unavailable_certificate_is_explained_and_the_token_works(spec: dict[str, Any], remedy: str) -> None:
     sim = new_sim(**spec)
-    sim.old_images.add("old:1")
     await sim.run(20)
     assert sim.ready("web")[:2] == ("False", "CertificateUnavailable")
     assert remedy in sim.ready("web")[2]

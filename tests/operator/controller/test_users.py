@@ -253,21 +253,6 @@ async def test_tokens_can_be_issued_before_authentication_is_enabled() -> None:
     assert sim.auth_state.on, "somebody else has turned them on, and the operator leaves them alone"
 
 
-async def test_authentication_waits_for_older_members_and_reports_them() -> None:
-    sim = AuthSim()
-    sim.cluster_version = 1
-    sim.add_user("web", read=["a/"])
-    reconciler = await sim.run()
-    progressing = sim.progressing()
-    assert (progressing.status, progressing.reason) == ("False", "WaitingForVersion")
-    assert "demo-0 (0.2.0)" in progressing.message
-    assert not [one for one in sim.calls if one.startswith(("switch", "issue"))]
-    sim.cluster_version = 2
-    await sim.run(6, reconciler)
-    assert sim.auth_state.on
-    assert sim.lets_in("web")
-
-
 async def test_cluster_without_spec_auth_changes_no_token_and_reads_no_user() -> None:
     """As every cluster was before there was one."""
     sim = AuthSim()

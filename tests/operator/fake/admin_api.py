@@ -138,12 +138,9 @@ class FakeMembers(AccessCalls):
         oracles.check_drain(self.sim, self.operator_view, request)
         await self.sim.before("drain", "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
-        if not self.sim.knows_drains:
-            raise MemberError("no such route", "not_found", 404)
         if disk.node_id != request.node_id:
             raise MemberError("another identity", "wrong_node", 409)
         name, uid = pod["metadata"]["name"], pod["metadata"]["uid"]
-        assert request.owner is None or self.sim.knows_drain_owners, "release 0.5.0 rejects the field `owner`"
         if request.owner == "health":
             self.sim.health_drains[uid] = self.sim.now + request.ttl_seconds
             self._done(f"{'health drain' if request.ttl_seconds else 'end health drain'} {name}")
@@ -306,12 +303,12 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
         volume_uid=disk.volume_uid,
         frozen_by=disk.frozen or None,
         recovered_from=disk.recovered_from or None,
-        copied_from=disk.copied_from or None if sim.knows_copies else None,
-        drain=sim.drain_of(name) if sim.knows_drains else None,
-        drain_owners=sim.drain_owners(name) if sim.knows_drains and sim.knows_drain_owners else None,
+        copied_from=disk.copied_from or None,
+        drain=sim.drain_of(name),
+        drain_owners=sim.drain_owners(name),
         duplicates=sim.duplicates,
         certificate=tls.certificate_model(sim.certificates.get(pod["metadata"]["uid"])),
-        client_authorities=tls.client_authorities(sim, pod),
+        client_authorities=tls.client_authorities(pod),
         token_ca=tls.token_ca(sim, pod),
         tokens=[token_id(token) for token in sim.tokens[pod["metadata"]["uid"]]],
     )
@@ -343,7 +340,7 @@ def state_of(sim: Sim, name: str, disk: Disk, group: Group | None) -> State:
         return State.FROZEN
     if disk.corrupt:
         return State.CORRUPT
-    if disk.copied_from and sim.knows_copies:
+    if disk.copied_from:
         return State.COPIED
     if disk.node_id in group.tombstones:
         return State.REMOVED

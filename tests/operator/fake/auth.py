@@ -62,8 +62,8 @@ class AccessCalls:
         await self.sim.before(call, "Member", endpoint.ip)
         group, _ = self._leader(endpoint)
         oracles.check_auth_change(self.operator_view)
-        if self.sim.cluster_version < 2 or group.min_voters:
-            raise MemberError("every member must run version 0.2 first", "version_not_in_force", 503)
+        if group.min_voters:
+            raise MemberError("no cluster version is active yet", "version_not_in_force", 503)
 
     def _keep(self: FakeMembers, request: TokenRequest) -> None:
         assert request.sha256 or request.certificate, (

@@ -24,8 +24,10 @@ from tests.operator.fake.archiver import READY_POD, archiver_observer
 from tests.operator.fake.auth import AuthState
 from tests.operator.fake.controllers import OUT_OF_SERVICE, copied
 from tests.operator.fake.raft import Disk, Group, InvariantViolation
-from tests.operator.fake.tls import Files, has_client_ca
+from tests.operator.fake.tls import Files
 
+from oarlock.cluster.versions import LATEST_VERSION
+from oarlock.version import __version__
 from oarlock.wire import admin_models
 from oarlock.wire.admin_models import Drain, State
 from oarlock.wire.archive_models import ArchiverStatus
@@ -86,20 +88,16 @@ class Sim:
         self.tokens: dict[str, tuple[str, ...]] = {}  # the mounted admin tokens, by Pod UID; a member sends the first
         self.certificates: dict[str, Files] = {}  # the mounted certificate files, by Pod UID
         self.old_files: set[str] = set()  # pods whose certificate files the kubelet does not bring up to date
-        self.old_images: set[str] = set()  # images that do not know --tls-client-ca
-        self.knows_copies = True  # False: the members run a release that has no state Copied
-        self.knows_drains = True  # If this is False, the members run a release that cannot be drained.
         self.max_drain_delay = 1.0  # A shorter delay than the requested one saves reconciles that only wait.
         self.drains_hang = False  # If this is True, no drain finishes.
         self.drains: dict[str, tuple[float, float]] = {}  # When the delay ends and when the drain expires, by Pod UID
-        self.knows_drain_owners = True  # If this is False, the members run release 0.5.0.
         self.health_drains: dict[str, float] = {}  # when the drain of the owner `health` expires, by Pod UID
         self.impaired: dict[str, str] = {}  # the impairment that a voter reports, by Pod name
         self.duplicates: list[str] = []  # node ids of second processes that the members have rejected
         self.archiver_pod: Manifest = READY_POD  # the status of the archiver's Pod
         self.archiver_status: ArchiverStatus | None = None
         self.auth_state = AuthState()
-        self.cluster_version = 2
+        self.cluster_version = LATEST_VERSION
         self.snapshots_fail = False
         self.hold_commits = False  # joint configurations stay uncommitted
         self.writes: list[str] = []
@@ -314,7 +312,7 @@ class Sim:
             return False
         if scope_of_pod(pod, name) not in ("", f"{NAMESPACE}/{NAME}"):
             return False  # Its token file is at the path of another namespace.
-        if self.rejects_arguments(pod) or name in self.out_of_memory or "broken" in image:
+        if name in self.out_of_memory or "broken" in image:
             return False
         return bool(pod["status"].get("podIP")) and not self.fails_to_pull(pod) and not self.crashing(image)
 
@@ -337,9 +335,6 @@ class Sim:
         name = pod["metadata"]["name"]
         claim = self.objects.get(("PersistentVolumeClaim", f"data-{name}"))
         return claim is not None and claim["spec"]["resources"]["requests"]["storage"] == self.full.get(name)
-
-    def rejects_arguments(self, pod: Manifest) -> bool:
-        return pod["spec"]["containers"][0]["image"] in self.old_images and has_client_ca(pod)
 
     def is_ready(self, name: str) -> bool:
         """Models the readiness probe, which requires a participating or isolated voter that accepts writes."""
@@ -431,7 +426,7 @@ class Sim:
     @staticmethod
     def version_of(pod: Manifest) -> str:
         tag = str(pod["spec"]["containers"][0]["image"]).rpartition(":")[2]
-        return tag if tag[:1].isdigit() else "0.2.0"
+        return tag if tag[:1].isdigit() else __version__
 
     def mark_deleted(self, manifest: Manifest) -> None:
         manifest["metadata"]["deletionTimestamp"] = self.stamp(self.now + self.grace_seconds)

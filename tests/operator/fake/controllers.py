@@ -323,8 +323,6 @@ def _running(sim: Sim, pod: Manifest) -> Manifest:
 def _immediate_exit(sim: Sim, pod: Manifest) -> Manifest:
     """Returns how the member's container ends whenever it starts, or nothing if it keeps running."""
     container, created = pod["spec"]["containers"][0], pod["metadata"]["creationTimestamp"]
-    if sim.rejects_arguments(pod):
-        return {"exitCode": 2, "reason": "Error", "finishedAt": created}
     if pod["metadata"]["name"] in sim.out_of_memory:  # The kubelet restarts a container at least every five minutes.
         return {"exitCode": 137, "reason": "OOMKilled", "finishedAt": sim.stamp(sim.now // 300 * 300)}
     if "broken" not in container["image"]:

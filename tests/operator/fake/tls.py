@@ -94,17 +94,11 @@ def has_client_ca(pod: Manifest) -> bool:
     return any(one.startswith("--tls-client-ca=") for one in pod["spec"]["containers"][0]["args"])
 
 
-def client_authorities(sim: Sim, pod: Manifest) -> list[str] | None:
-    """Returns the value of the member's status field, which an old image lacks."""
-    if pod["spec"]["containers"][0]["image"] in sim.old_images:
-        return None
+def client_authorities(pod: Manifest) -> list[str]:
     return ["0123456789abcdef"] if has_client_ca(pod) else []
 
 
-def token_ca(sim: Sim, pod: Manifest) -> str | None:
-    """Returns the value of the member's status field, which an old image lacks."""
+def token_ca(sim: Sim, pod: Manifest) -> str:
     container, files = pod["spec"]["containers"][0], sim.certificates.get(pod["metadata"]["uid"])
-    if container["image"] in sim.old_images:
-        return None
     is_set = any(variable["name"] == "OARLOCK_TLS_TOKEN_CA" for variable in container["env"])
     return files.user_cas.decode() if is_set and files is not None else ""

@@ -392,7 +392,7 @@ def test_status_shows_the_leader_member_lag_and_blocking_reason() -> None:
     assert summary["blocked_by"] == "CatchingUp: CatchingUp it is."
     text = drawn(seen)
     assert f"{NAME}-0 is the leader in term 1, cannot lose another voter" in text
-    assert re.search(rf"{NAME}-2 +follower +Lagging +60 +0\.2\.0 +node-2 +10Gi", text), text
+    assert re.search(rf"{NAME}-2 +follower +Lagging +60 +0\.7\.0 +node-2 +10Gi", text), text
 
 
 def test_status_shows_the_state_machine_from_the_members_or_the_raftcluster() -> None:

@@ -40,7 +40,6 @@ class Namespace:
         self.clusters = {name: self._cluster(name, SPEC, "old") for name in clusters}
         self.claims, self.done, self.going = list(claims), list[str](), set[str]()
         self.outcome, self.cleaned = "Restored", list[str]()
-        self.known_revision: int | None = 1_000_000  # An operator of release 0.3.0 reports none.
         self.late = ""  # a claim that a StatefulSet makes anew in its last moment
 
     @staticmethod
@@ -76,7 +75,7 @@ class Namespace:
                     condition = {"reason": "Restoring", "message": "The Job restores."}
                 conditions = [AVAILABLE] if self.outcome == "Restored" else []
                 self.clusters[name]["status"] = {"restore": condition, "conditions": conditions, "clusterID": "c"}
-                self.clusters[name]["status"]["knownRevision"] = self.known_revision
+                self.clusters[name]["status"]["knownRevision"] = 1_000_000
         return found
 
     def change(self, verb: str, *what: str) -> None:
@@ -265,7 +264,7 @@ def test_nothing_is_deleted_for_a_record_whose_stored_backup_has_expired(monkeyp
     [
         ("three", 2 * 10**15, ["--min-revision", "9"], {"minRevision": 2 * 10**15}),
         ("three", 10**6, ["--bump-revision", "5"], {"bumpRevision": 5, "minRevision": 10**6}),
-        ("three", 10**6, [], {}),
+        ("three", 10**6, [], {"minRevision": 10**6}),
         ("copy", 2 * 10**15, ["--min-revision", "9"], {"minRevision": 9}),
     ],
 )
@@ -280,13 +279,6 @@ def test_restore_in_place_exceeds_the_known_revision(
     assert {field: value for field, value in wanted.items() if field.endswith("Revision")} == expected
     # A RaftCluster that was re-created does not know the revisions of its predecessor, so the warning always applies.
     assert "restore again with --min-revision" in " ".join(done.output.split())
-
-
-def test_option_that_an_older_operator_ignored_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    there = Namespace("three")
-    there.known_revision = None
-    done = run(monkeypatch, there, "copy", "--from", "one", "--bump-revision", "5")
-    assert (done.exit_code != 0, "too old" in done.output) == (True, True)
 
 
 # ---- archives

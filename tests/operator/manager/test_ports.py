@@ -138,11 +138,9 @@ def test_the_operators_port_listens_on_every_address(monkeypatch: pytest.MonkeyP
 
 
 def test_readiness_and_liveness_are_reported_independently() -> None:
-    """The chart's way to ask is one that an image without /readyz answers too."""
     (deployment,) = (m for m in yaml.safe_load_all(INSTALL.read_text()) if m["kind"] == "Deployment")
     (container,) = deployment["spec"]["template"]["spec"]["containers"]
     asked = {probe: container[f"{probe}Probe"]["httpGet"]["path"] for probe in ("liveness", "readiness")}
-    assert urllib.parse.urlsplit(asked["readiness"]).path == "/healthz"
     why = ["", "raftclusters.oarlock.dev is not served"]
     port, stop = serve("127.0.0.1", 0, CollectorRegistry(), lambda: why[0], lambda: why[1])
     try:

@@ -52,11 +52,9 @@ def seen(
 ROOT, ISSUED = known(ADMIN, admin=True), known(WEB, read=["b/", "a/"])
 
 
-def decide(
-    access: ObservedAuth | None, auth: Auth | None = None, *, on: bool = True, version: int = 2, **parts: Any
-) -> Decision:
+def decide(access: ObservedAuth | None, auth: Auth | None = None, *, on: bool = True, **parts: Any) -> Decision:
     config, annotations = parts.pop("config", configuration(range(3))), parts.pop("annotations", {})
-    statuses = {n: member_status(n, config, 0, cluster_version=version, access_rights=on) for n in range(3)}
+    statuses = {n: member_status(n, config, 0, access_rights=on) for n in range(3)}
     made = world(config=config, statuses=statuses, **parts)
     cluster = replace(made.cluster.with_spec(auth=auth or Auth()), annotations=annotations)
     made = replace(made, cluster=cluster, access=access, now=NOW)
@@ -103,7 +101,6 @@ def test_planner_chooses_the_next_authentication_step(access: ObservedAuth, on: 
 @pytest.mark.parametrize(
     ("reason", "message", "access", "state"),
     [
-        ("WaitingForVersion", "demo-0 (0.2.0)", None, {"version": 1, "on": False}),
         ("UsersHidden", "not served", seen(ROOT, ISSUED, users=None, hidden="RaftUsers are not served."), {}),
         (
             "SecretTaken",

@@ -12,7 +12,7 @@ from tests.operator.planner.support import decide, reason
 from oarlock.wire.admin_models import PeerModel, State
 from oarlock_operator import names
 from oarlock_operator.diagnosis.diagnose import diagnose
-from oarlock_operator.planner.actions import IDLE, Configure, DeleteVolume, Transfer, WriteRollout
+from oarlock_operator.planner.actions import IDLE, Configure, DeleteVolume, Transfer
 from oarlock_operator.state.observed import ObservedState
 from oarlock_operator.status import conditions
 
@@ -27,7 +27,7 @@ def peers(*diverged: int, of: int) -> dict[str, PeerModel]:
 def differing(*diverged: int, of: int = 2, statuses: dict[int, Any] | None = None, **changes: Any) -> ObservedState:
     """Member 0 leads, and these hold another state than it does."""
     config = changes.pop("config", configuration(range(of)))
-    versions = {name: changes.pop(name) for name in ("class_version", "cluster_version") if name in changes}
+    versions = {"class_version": changes.pop("class_version", 0)}
     leads = member_status(0, config, 0, peers=peers(*diverged, of=of), **versions)
     return world(spec=changes.pop("spec", of), config=config, statuses={0: leads, **(statuses or {})}, **changes)
 
@@ -57,23 +57,10 @@ def test_while_states_differ_nothing_is_added_removed_or_updated(changes: dict[s
     assert (progress.status, progress.reason) == (False, "StatesDiffer")
 
 
-def test_image_update_for_a_custom_state_machine_proceeds_while_states_differ() -> None:
-    """Its next version comes with an image; nothing else happens meanwhile."""
-    found = differing(1, class_version=3, image="a:2", live_image="a:1")
-    decision = decide(found)
-    assert isinstance(decision, WriteRollout), decision
-    for other in (differing(1, class_version=3), differing(1, class_version=3, spec=1)):
-        assert reason(decide(other)) == "StatesDiffer"
-        assert (
-            "raise the version of the state machine class" in conditions.report_degraded(other, diagnose(other)).message
-        )
-
-
-def test_image_update_waits_while_states_differ_although_only_the_leader_executes_commands() -> None:
-    found = differing(1, class_version=1, cluster_version=3, image="a:2", live_image="a:1")
+def test_image_update_for_a_custom_state_machine_waits_while_states_differ() -> None:
+    found = differing(1, class_version=1, image="a:2", live_image="a:1")
     assert reason(decide(found)) == "StatesDiffer"
     message = conditions.report_degraded(found, diagnose(found)).message
-    assert "deterministic" not in message
     assert "/v1/queries/" in message
     assert f"{names.REPLACE_ANNOTATION}=ID" in message
 

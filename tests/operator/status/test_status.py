@@ -40,7 +40,7 @@ def test_status_of_a_healthy_cluster_lists_its_leader_members_and_conditions() -
         3,
         "demo-0",
         1,
-        "0.2.0",
+        "0.7.0",
     )
     assert [(m.pod, m.suffrage, m.role, m.state) for m in found.members] == [
         ("demo-0", "Voter", "leader", "Participating"),
@@ -184,15 +184,15 @@ def test_unchanged_status_emits_no_event() -> None:
 def test_status_reports_the_lowest_version_among_the_voters() -> None:
     three = configuration(range(3))
     mixed = {1: member_status(1, three, 0, version="0.10.0"), 2: member_status(2, three, 0, version="0.9.1")}
-    assert status_of(world(statuses=mixed)).version == "0.2.0"
+    assert status_of(world(statuses=mixed)).version == "0.7.0"
     newer = {o: member_status(o, three, 0, version=v) for o, v in enumerate(["0.10.0", "0.9.1", "0.11.0"])}
     assert status_of(world(statuses=newer)).version == "0.9.1"
 
 
 def test_release_candidate_is_a_lower_version_than_its_release() -> None:
-    versions = enumerate(["0.6.1", "0.6.1-rc.2", "0.6.1"])
+    versions = enumerate(["0.7.1", "0.7.1-rc.2", "0.7.1"])
     statuses = {o: member_status(o, configuration(range(3)), 0, version=v) for o, v in versions}
-    assert status_of(world(statuses=statuses)).version == "0.6.1-rc.2"
+    assert status_of(world(statuses=statuses)).version == "0.7.1-rc.2"
 
 
 @pytest.mark.parametrize(("before", "responding", "expected"), [("4", "5", "4"), ("5", "4", "4"), ("", "5", "5")])

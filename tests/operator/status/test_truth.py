@@ -21,10 +21,7 @@ from tests.operator.status.support import Observed
 
 from oarlock_operator import names
 from oarlock_operator.controller.observe import read_objects
-from oarlock_operator.planner import pod_templates
 from oarlock_operator.planner.children import explain_name_conflicts
-from oarlock_operator.resources.statefulset import build_template, without_crash_output
-from oarlock_operator.state.pod_status import keeps_crash_output
 
 EXCEPTION = re.compile(r"(^|: )[A-Z]\w*(Error|Timeout)\b")  # an exception that no explanation precedes
 
@@ -208,25 +205,3 @@ async def test_newer_cluster_leaves_the_secret_name_to_its_neighbor_while_that_s
     ]
     world = await read_objects(FakeKube(sim, OperatorView(identity="operator")), NAMESPACE, newer, uid)
     assert f"RaftCluster {NAME} needs the name Secret/{names.client_admin(NAME)}" in explain_name_conflicts(world)
-
-
-@pytest.mark.parametrize("recreated", [False, True])
-async def test_cluster_of_an_earlier_release_keeps_crash_output_only_from_its_next_update(
-    recreated: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def pods() -> dict[str, bool]:
-        return {pod["metadata"]["uid"]: keeps_crash_output(pod) for pod, _ in sim.running()}
-
-    sim = Sim(3)
-    with monkeypatch.context() as patch:
-        patch.setattr(pod_templates, "build_template", lambda *given: without_crash_output(build_template(*given)))
-        await sim.run(25)
-    before = pods()
-    assert list(before.values()) == [False] * 3
-    if recreated:
-        sim.delete(("StatefulSet", NAME), orphan=True)
-    operator = await sim.run(25)
-    assert pods() == before
-    sim.edit(image="a:2")
-    await sim.run(60, operator)
-    assert list(pods().values()) == [True] * 3

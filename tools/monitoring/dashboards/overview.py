@@ -108,7 +108,7 @@ def overview() -> list[Panel]:
             "HTTP and gRPC requests in the selected time range that failed because of a missing leader, a timeout, "
             "overload, a full disk or an internal error. Normal: 0. The rows 'HTTP' and 'etcd API' show all status "
             "codes. Requests that reach no member cannot be counted, so the number is unknown while all members are "
-            "down. Members of release 0.3.0 do not report it.",
+            "down.",
             "none",
             Query(f"{_client_errors('${__range_s}s', '$__range_s')} and on () {ready}", "{{api}}"),
             above=((1, "red"),),

@@ -88,18 +88,8 @@ def _list_pods_without_token(world: ObservedState, has_tokens: Callable[[list[st
     return [seen for seen in awaited if seen.status is None or not has_tokens(seen.status.tokens)]
 
 
-def _explain_missing_token(observation: MemberObservation) -> str:
-    if observation.status is None:
-        return f" ({observation.why})"
-    return (
-        ""
-        if observation.status.tokens
-        else f" (version {observation.status.version} cannot reload its token; update its image)"
-    )
-
-
 def _wait(why: str, lagging: Sequence[MemberObservation] = ()) -> Wait:
-    pods = "".join(f"{seen.pod.name}{_explain_missing_token(seen)}, " for seen in lagging).removesuffix(", ")
+    pods = ", ".join(seen.pod.name if seen.status else f"{seen.pod.name} ({seen.why})" for seen in lagging)
     silent = frozenset(seen.pod.ordinal for seen in lagging if seen.status is None)
     delay = SKIPPED_WHEN_SILENT if silent else "Kubernetes normally updates a Pod's files within two minutes."
     return Wait(

@@ -17,12 +17,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from oarlock.cluster.versions import AUTH_SINCE
 from oarlock.wire.auth_models import TokenModel
 
 from ... import names
 from ...api.base import Manifest
-from ...diagnosis.diagnose import ClusterHealth, Diagnosis, iter_statuses
+from ...diagnosis.diagnose import ClusterHealth, Diagnosis
 from ...resources.client_secrets import (
     certificate_name_in,
     certificate_prefix_of,
@@ -56,14 +55,11 @@ def reconcile_auth(world: ObservedState, diagnosis: Diagnosis, wait: Wait) -> Re
     This rule runs only if the other planner rules have returned a `Wait` instead of an action. `wait` is that `Wait`.
     If authentication is blocked and the cluster is otherwise idle, the result is a `Wait` that explains the cause.
     """
-    if not may_manage_tokens(world, diagnosis):
+    if world.access is None or not may_manage_tokens(world, diagnosis):
         return None
-    blocked = _report_outdated(world, diagnosis)
-    if not blocked and world.access is not None:
-        step = next(_plan_steps(world, diagnosis, world.access), None)
-        if step is not None:
-            return ReconcileAuth(*step, wait)
-        blocked = _report_hidden(world.cluster, world.access) or _report_name_taken(world.cluster, world.access)
+    if (step := next(_plan_steps(world, diagnosis, world.access), None)) is not None:
+        return ReconcileAuth(*step, wait)
+    blocked = _report_hidden(world.cluster, world.access) or _report_name_taken(world.cluster, world.access)
     if blocked is None or wait.reason != IDLE.reason or world.cluster.status.operation is not None:
         return None
     return blocked
@@ -132,8 +128,6 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth
         return
     yield from _plan_auth_switch(world, diagnosis, access)
     yield from _plan_revocations(world.cluster, users, access)
-    leader = diagnosis.leader.status if diagnosis.leader is not None else None
-    has_certificate_tokens = leader is not None and leader.client_authorities is not None  # Release 0.2.0 has none.
     for user in users:
         if user.key not in access.secrets or user.key in access.failures:
             continue
@@ -149,7 +143,7 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth
                 IssueToken(user, hash_token(token_in(live, user))),
                 f"the token of RaftUser {user_name} is new or has changed",
             )
-        elif name and has_certificate_tokens and not is_certificate_registered(user, name, access):
+        elif name and not is_certificate_registered(user, name, access):
             yield IssueCertificateToken(user, name), f"the certificate of RaftUser {user_name} needs its permissions"
 
 
@@ -199,21 +193,6 @@ def _plan_auth_switch(
         yield SetAuth(on=True, sha256=hash_token(token)), "spec.auth.enabled is true"
     elif token_info is None or token_info.sha256 != hash_token(token) or not token_info.admin or token_info.expires_at:
         yield SetAuth(on=True, sha256=hash_token(token)), "the administrator's token is not registered with the members"
-
-
-def _report_outdated(world: ObservedState, diagnosis: Diagnosis) -> Wait | None:
-    assert diagnosis.leader is not None
-    leader = diagnosis.leader.status
-    if world.cluster.spec.auth is None or leader is None or leader.cluster_version >= AUTH_SINCE:
-        return None
-    versions = sorted({f"{status.name} ({status.version})" for _, status in iter_statuses(world)})
-    return Wait(
-        "WaitingForVersion",
-        "Authentication requires version 0.2 or newer on every member. Once all members run such a version, the leader "
-        f"automatically raises the cluster version. The members and their versions are {', '.join(versions)}. "
-        "If any of them is older, update spec.image.",
-        blocked=True,
-    )
 
 
 def _report_hidden(cluster: Cluster, access: ObservedAuth) -> Wait | None:

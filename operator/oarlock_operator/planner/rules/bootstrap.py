@@ -81,7 +81,7 @@ def _explain_not_adoptable(world: ObservedState, volume: Volume) -> str:
     if observation.status.storage.quarantines:
         return "holds quarantined data"
     if not observation.status.storage.quarantines_known:
-        return f"is used by a member of version {observation.status.version}, which cannot report quarantined data"
+        return "is used by a member that has not checked it for quarantined data yet"
     return ""
 
 

@@ -18,16 +18,18 @@ from collections.abc import Collection
 from datetime import UTC, datetime
 from typing import Literal
 
+from oarlock.cluster.releases import PREVIOUS_RELEASE
 from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.wire.admin_models import State
 from oarlock.wire.voters import is_isolated
 
 from ...api.spec import Resources
 from ...api.status import REVERT_SPEC, OperationStatus, RolloutStatus
-from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, list_blocked_claims
+from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, iter_statuses, list_blocked_claims
 from ...diagnosis.external_failures import count_starting_seconds, is_crash_external
 from ...diagnosis.faults import Fault
 from ...diagnosis.isolation import cannot_elect, has_health_drain
+from ...diagnosis.old_release import is_downgraded
 from ...diagnosis.pod_names import explain_stale_names
 from ...resources.statefulset import read_requested_image
 from ...state.observed import ObservedState, Pod
@@ -219,11 +221,27 @@ def _mark_template_failed(world: ObservedState, diagnosis: Diagnosis) -> Decisio
 
     A slow start is not a failure if a member with the new template is already participating, unless a sidecar keeps its
     Pod unready. Once an updated Pod has been Ready for `spec.minReadySeconds`, this function no longer marks the
-    template as failed. A member's earlier fault is no evidence, but a different fault is.
+    template as failed. A member's earlier fault is no evidence, but a different fault is. An old release always fails
+    the template, because its member becomes Ready even if the others refuse it.
     """
     rollout, desired_hash = world.cluster.status.rollout, pod_templates.choose_desired(world).hash
     if rollout is None or rollout.good_hash in ("", desired_hash) or not safety.is_update_unfinished(world, diagnosis):
         return None
+    why = _explain_downgrade(world) or _explain_failed_start(world, diagnosis)
+    if why is None:
+        return None
+    failed = rollout.model_copy(update={"failed_hash": desired_hash, "failed_reason": why})
+    return WriteRollout(failed, world.cluster.resource_version, f"{why}; rolling back to {rollout.good_image}")
+
+
+def _explain_downgrade(world: ObservedState) -> str | None:
+    for member, status in iter_statuses(world):
+        if is_downgraded(world, member) and pod_templates.is_updated(world, member.pod):
+            return f"{member.pod.name} runs release {status.version}, which is older than {PREVIOUS_RELEASE}"
+    return None
+
+
+def _explain_failed_start(world: ObservedState, diagnosis: Diagnosis) -> str | None:
     record = earlier_faults.collect(world, diagnosis)
     new = [pod for pod in world.pods if pod_templates.is_updated(world, pod)]
     tested = [pod for pod in new if pod.name not in record]
@@ -238,11 +256,7 @@ def _mark_template_failed(world: ObservedState, diagnosis: Diagnosis) -> Decisio
         # A member in a crash loop has no fault for as long as it runs.
         if record.get(pod.name) != diagnosis.faults.get(pod.ordinal, Fault.DOWN)
     )
-    why = next(filter(None, reasons), None)
-    if why is None:
-        return None
-    failed = rollout.model_copy(update={"failed_hash": desired_hash, "failed_reason": why})
-    return WriteRollout(failed, world.cluster.resource_version, f"{why}; rolling back to {rollout.good_image}")
+    return next(filter(None, reasons), None)
 
 
 def _has_stepped_aside(world: ObservedState, pod: Pod) -> bool:
