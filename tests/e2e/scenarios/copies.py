@@ -66,11 +66,11 @@ def wait_for_condition(cluster: RaftCluster, kind: str, words: str) -> None:
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("case", ["today", "old-original", "both-old"])
+@pytest.mark.parametrize("case", ["today", "old-original"])
 async def test_a_copy_under_load_leaves_the_original_intact(
     installed: Kubernetes, namespace: str, logs: LogKeeper, tmp_path: Path, case: str
 ) -> None:
-    """`old-original`: only the copy gets today's image. In the other cases, the pods are copied too."""
+    """`old-original`: only the copy gets today's image. In the other case, the Pods are copied too."""
     kube, shell = installed, Shell(installed, tmp_path)
     spec = {}
     if case != "today":

@@ -1,4 +1,4 @@
-"""Returning to an earlier release works while the cluster version is held, and is rolled back otherwise."""
+"""Returning to the previous release works while the cluster version is held, and is rolled back otherwise."""
 
 from __future__ import annotations
 
@@ -6,14 +6,13 @@ import asyncio
 from functools import partial
 from pathlib import Path
 
-import httpx
 import pytest
 from tests.e2e.cluster import IMAGES, Kubernetes, until
 from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
-from tests.e2e.raftcluster import Found, RaftCluster
+from tests.e2e.raftcluster import Found
 from tests.e2e.scenarios.rolling_update import ROLL_SECONDS, images, rolled
-from tests.support.releases import RELEASED, V0_3_0, V0_5_0, extract, since
+from tests.support.releases import V0_5_0, V0_6_0, V0_7_0, extract, since
 from tools.images import build
 
 from oarlock.kv.machine import KvMachine
@@ -27,41 +26,36 @@ def load(kube: Kubernetes, commit: str, directory: Path, *targets: str) -> str:
     return commit
 
 
-def load_under_former_names(kube: Kubernetes) -> None:
-    """Loads the current images into the repositories of the releases up to 0.4.0, which an upgrade keeps."""
-    kube.load(*(build.archive(target, name.replace("localhost/", "docker.io/")) for target, name in IMAGES.items()))
-
-
-def lease(cluster: RaftCluster) -> bool:
-    """Which no member of the oldest release could read; refused until every member knows leases."""
-    response = httpx.post(f"{cluster.service()}/v1/leases", json={"ttl_seconds": 60}, trust_env=False)
-    return response.status_code == 201
-
-
 @pytest.mark.timeout(900)
-async def test_downgrade_that_the_data_does_not_permit_is_rolled_back(
-    installed: Kubernetes, found: Found, logs: LogKeeper, tmp_path: Path
+@pytest.mark.parametrize(
+    ("release", "hold", "cause"),
+    [(V0_7_0, None, "cannot run with the cluster's data"), (V0_6_0, True, "runs release 0.6.0")],
+    ids=["newer-data", "old-release"],
+)
+async def test_impossible_downgrade_is_rolled_back(
+    installed: Kubernetes, found: Found, logs: LogKeeper, tmp_path: Path, release: str, hold: bool | None, cause: str
 ) -> None:
-    tag = await asyncio.to_thread(load, installed, RELEASED[0], tmp_path, "node")
-    cluster = await asyncio.to_thread(found, "back")
-    good = images(cluster)
-    until("leases", lambda: lease(cluster), 30)
+    """With the hold, the old release can read the data, but the other members refuse it."""
+    await asyncio.to_thread(load, installed, release, tmp_path, "node")
+    cluster = await asyncio.to_thread(found, f"back-{release}", holdClusterVersion=hold)
+    good, version = images(cluster), 5 if hold else KvMachine.version
+    until(f"cluster version {version}", lambda: cluster.get()["status"].get("clusterVersion") == version, 60)
 
     def taken_back() -> None:
         until("RolledBack", lambda: "RolledBack" in cluster.condition("Progressing")[1], ROLL_SECONDS)
-        assert "run a newer version" in cluster.condition("Progressing")[1]
+        assert cause in cluster.condition("Progressing")[1]
         cluster.wait_members(3, 120)
         assert images(cluster) == good
 
-    async with trial(cluster, logs, cluster.name) as tried, tried.disturbance(f"back to {RELEASED[0]}", taken_back):
-        await asyncio.to_thread(cluster.change, image=f"oarlock/node:{tag}")
+    async with trial(cluster, logs, cluster.name) as tried, tried.disturbance(f"back to {release}", taken_back):
+        await asyncio.to_thread(cluster.change, image=f"localhost/oarlock/node:{release}")
 
 
 @pytest.mark.timeout(900)
 async def test_held_upgrade_can_be_reverted_and_then_made_final(
     installed: Kubernetes, found: Found, logs: LogKeeper, tmp_path: Path
 ) -> None:
-    released = f"oarlock/node:{await asyncio.to_thread(load, installed, V0_3_0, tmp_path, 'node')}"
+    released = f"localhost/oarlock/node:{await asyncio.to_thread(load, installed, V0_7_0, tmp_path, 'node')}"
     current = IMAGES["node"]
     cluster = await asyncio.to_thread(found, "held", image=released)
     members = {member["nodeID"] for member in cluster.get()["status"]["members"]}
@@ -72,8 +66,8 @@ async def test_held_upgrade_can_be_reverted_and_then_made_final(
 
     async with trial(cluster, logs, cluster.name) as tried:
         for name, image, hold, expected in (
-            ("held upgrade", current, True, (4, KvMachine.version)),
-            ("return to 0.3.0", released, True, (4, None)),
+            ("held upgrade", current, True, (5, KvMachine.version)),
+            ("return to 0.7.0", released, True, (5, None)),
             ("final upgrade", current, None, (KvMachine.version, None)),
         ):
             async with tried.disturbance(name, partial(rolled, cluster, image)):

@@ -1,4 +1,4 @@
-"""Installs the production example with Helm, and upgrades both charts of release 0.3.0.
+"""Installs the production example with Helm, and upgrades both charts of release 0.7.0.
 
 The tests of `TestExample` run in order and share one release. Clients get nothing but a RaftUser's Secret.
 """
@@ -22,11 +22,11 @@ from tests.e2e.cluster import IMAGES, Kubernetes, Object, until
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import RaftCluster
 from tests.e2e.scenarios.backups import succeeded
-from tests.e2e.scenarios.downgrades import load, load_under_former_names
+from tests.e2e.scenarios.downgrades import load
 from tests.e2e.scenarios.rolling_update import images, rolling
 from tests.e2e.service_clients import PAUSE_SECONDS, with_cluster_dns
 from tests.etcd.restarts import workloads
-from tests.support.releases import V0_3_0
+from tests.support.releases import V0_7_0
 from tools.images import build
 
 NODE_IMAGE = IMAGES["node"]
@@ -168,12 +168,11 @@ class TestRelease:
 
     def test_both_charts_upgrade_with_unchanged_values(self, helm: Helm, db: RaftCluster, tmp_path: Path) -> None:
         kube, charts = db.kube, tmp_path / "release/charts"
-        tag = load(kube, V0_3_0, charts.parent, *IMAGES)
-        load_under_former_names(kube)
+        tag = load(kube, V0_7_0, charts.parent, *IMAGES)
         for file in charts.glob("*/Chart.yaml"):  # The charts use their appVersion as the default image tag.
             file.write_text(json.dumps(yaml.safe_load(file.read_text()) | {"appVersion": tag}))
         helm("install", "oarlock", charts / OPERATOR.name, "--create-namespace", *OPERATOR_FLAGS)
-        values = "--set=image.repository=oarlock/node,storage.size=1Gi,tls.mode=Required,auth.enabled=true"
+        values = "--set=image.repository=localhost/oarlock/node,storage.size=1Gi,tls.mode=Required,auth.enabled=true"
         helm("install", "db", charts / CLUSTER.name, values, *WAIT)
         spec = {"cluster": {"name": "db"}, "read": [""], "write": [""]}
         metadata = {"name": "web", "namespace": db.namespace}
@@ -181,17 +180,18 @@ class TestRelease:
         db.wait_members(3, 180)
         kube.kubectl("wait", "raftuser/web", "-n", db.namespace, "--for=condition=Ready", "--timeout=90s")
         web = User(db, "web", tmp_path)
-        web.data |= {"username": f"raftuser.{db.namespace}.web", "password": web.data["token"]}
         until("the first write", lambda: web.etcdctl("password", "put", "greeting", "hello") == "OK", 60)
         pods, members = db.ready_pods(), {member["nodeID"] for member in db.get()["status"]["members"]}
 
+        holder = operators.holder(kube, db.name, db.namespace)
         helm("upgrade", "oarlock", OPERATOR, "--reuse-values", *OPERATOR_FLAGS)
-        until("the Secret has the new keys", lambda: User(db, "web", tmp_path).data == web.data, 120)
-        assert (db.ready_pods(), images(db), rolling(db)) == (pods, {f"oarlock/node:{tag}"}, False)
+        until("the new operator", lambda: operators.holder(kube, db.name, db.namespace) not in ("", holder), 120)
+        time.sleep(15)
+        assert User(db, "web", tmp_path).data == web.data
+        assert (db.ready_pods(), images(db), rolling(db)) == (pods, {f"localhost/oarlock/node:{tag}"}, False)
 
         helm("upgrade", "db", CLUSTER, "--reuse-values", *WAIT)
-        kept = NODE_IMAGE.removeprefix("localhost/")
-        assert (images(db), len(db.ready_pods()), rolling(db)) == ({kept}, 3, False)
+        assert (images(db), len(db.ready_pods()), rolling(db)) == ({NODE_IMAGE}, 3, False)
         assert {member["nodeID"] for member in db.get()["status"]["members"]} == members
         assert web.etcdctl("password", "get", "greeting", "--print-value-only") == "hello"
         helm("test", "oarlock", "-n", operators.NAMESPACE)

@@ -1,4 +1,4 @@
-"""A release becomes this version under load: definition, operator and members; by kubectl, and by Helm."""
+"""Upgrades the CRDs, the operator and the members of the previous release under load, with kubectl and with Helm."""
 
 from __future__ import annotations
 
@@ -18,29 +18,21 @@ from tests.e2e.load_trial import ELECTION_TIMEOUT_SECONDS, trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found
 from tests.e2e.scenarios import sick_members
-from tests.e2e.scenarios.downgrades import load, load_under_former_names
+from tests.e2e.scenarios.downgrades import load
 from tests.e2e.scenarios.helm import Helm
 from tests.e2e.scenarios.rolling_update import images, rolled
-from tests.support.releases import NEWEST, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, since
+from tests.support.releases import V0_7_0
 
 from oarlock.kv.machine import KvMachine
 from oarlock_operator import names
 
 NOW = IMAGES["node"].rpartition(":")[2]
 RELEASE = "oarlock-operator"  # Helm's, and the Deployment's name either way
-STARTS = {
-    "from-0.2.0": V0_2_0,
-    "from-0.3.0": V0_3_0,
-    "from-0.4.0": V0_4_0,
-    "from-0.5.0": V0_5_0,
-    "from-0.6.0": V0_6_0,
-    "from-newest": NEWEST,
-}
 
 
-@pytest.fixture(scope="module", params=list(STARTS))
-def release(request: pytest.FixtureRequest) -> str:
-    return STARTS[request.param]
+@pytest.fixture(scope="module")
+def release() -> str:
+    return V0_7_0
 
 
 @pytest.fixture(scope="module")
@@ -48,8 +40,6 @@ def former(installed: Kubernetes, release: str, tmp_path_factory: pytest.TempPat
     """Sources of the release, whose images are on every node, with its commit as their tag."""
     directory = tmp_path_factory.mktemp("former")
     load(installed, release, directory, *IMAGES)
-    if release not in since(V0_5_0):
-        load_under_former_names(installed)
     return directory
 
 
@@ -64,9 +54,7 @@ class Way:
 @pytest.fixture
 def way(request: pytest.FixtureRequest, installed: Kubernetes, former: Path, release: str) -> Iterator[Way]:
     if request.param == "kubectl":
-        yield Way(
-            lambda: apply(installed, former, release, tag=release), lambda: apply(installed, ROOT, release, tag=NOW)
-        )
+        yield Way(lambda: apply(installed, former, tag=release), lambda: apply(installed, ROOT, tag=NOW))
         return
     helm, where = Helm(installed), ("-n", operators.NAMESPACE, "--wait", "--timeout=90s")
     # As people have it who never used kubectl for this: else it would own the fields that an upgrade changes.
@@ -80,13 +68,9 @@ def way(request: pytest.FixtureRequest, installed: Kubernetes, former: Path, rel
     operators.install(installed)
 
 
-def image_prefix(release: str) -> str:
-    return "localhost/oarlock/" if release in since(V0_5_0) else "oarlock/"
-
-
-def apply(kube: Kubernetes, sources: Path, release: str, *, tag: str) -> None:
-    """Applies the manifest with the default repositories of the release, as the upgrade steps describe."""
-    text = (sources / "manifests/install.yaml").read_text().replace("localhost/oarlock/", image_prefix(release))
+def apply(kube: Kubernetes, sources: Path, *, tag: str) -> None:
+    """Applies the manifest of these sources, with this tag for both images."""
+    text = (sources / "manifests/install.yaml").read_text()
     kube.kubectl("apply", "-f", "-", stdin=re.sub(r"(oarlock/(?:node|operator)):[\w.]+", rf"\1:{tag}", text))
     kube.kubectl("rollout", "status", f"deployment/{RELEASE}", "-n", operators.NAMESPACE, "--timeout=60s")
 
@@ -108,7 +92,7 @@ async def test_a_release_is_upgraded(
     """A cluster that names no image gets the new operator's. Members of both versions serve beside each other."""
     way.install()
     cluster = found(name, minReadySeconds=15, dnsCacheSeconds=None)
-    assert images(cluster) == {f"{image_prefix(release)}node:{release}"}
+    assert images(cluster) == {f"localhost/oarlock/node:{release}"}
     before = {member["nodeID"] for member in cluster.get()["status"]["members"]}
 
     def versions() -> tuple[str | None, int | None]:
@@ -117,7 +101,7 @@ async def test_a_release_is_upgraded(
 
     def goal() -> None:
         """Keeps the load running until the new formats are active, so that the check for lost writes covers them."""
-        rolled(cluster, f"{image_prefix(release)}node:{NOW}")
+        rolled(cluster, f"localhost/oarlock/node:{NOW}")
         until("the new cluster version is active", lambda: versions() == (NOW, KvMachine.version), 90)
 
     async with trial(cluster, logs, cluster.name) as tried:
@@ -132,10 +116,7 @@ async def test_a_release_is_upgraded(
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("way", ["kubectl"], indirect=True)
-@pytest.mark.parametrize("release", [start for start in STARTS if STARTS[start] in since(V0_3_0)], indirect=True)
 def test_a_new_operator_restarts_no_member_with_a_fixed_image(way: Way, release: str, found: Found) -> None:
-    """Release 0.2.0 is excluded, because an upgrade from it restarts every member (see docs/run/upgrade.md)."""
-
     def processes() -> list[tuple[str, int]]:
         return [
             (pod["metadata"]["uid"], pod["status"]["containerStatuses"][0]["restartCount"]) for pod in cluster.pods()
@@ -145,7 +126,7 @@ def test_a_new_operator_restarts_no_member_with_a_fixed_image(way: Way, release:
         return cluster.kube.get("lease", names.lease(cluster.name))["spec"].get("holderIdentity", "")
 
     way.install()
-    cluster = found("fixed", image=f"{image_prefix(release)}node:{release}", dnsCacheSeconds=None)
+    cluster = found("fixed", image=f"localhost/oarlock/node:{release}", dnsCacheSeconds=None)
     before, template, old_holder = processes(), cluster.kube.get("sts", "fixed")["spec"]["template"], holder()
     way.upgrade()
     until("the new operator manages the cluster", lambda: holder() not in ("", old_holder), 120)
@@ -156,13 +137,12 @@ def test_a_new_operator_restarts_no_member_with_a_fixed_image(way: Way, release:
 
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize("way", ["kubectl"], indirect=True)
-@pytest.mark.parametrize("release", ["from-newest"], ids=["previous"], indirect=True)
 async def test_documented_upgrade_and_rollback_fail_no_call(
     way: Way, release: str, found: Found, logs: LogKeeper
 ) -> None:
     """Follows docs/run/upgrade.md with the hold, without which the release could not read the data again."""
     way.install()
-    old, new = (f"{image_prefix(release)}node:{tag}" for tag in (release, NOW))
+    old, new = (f"localhost/oarlock/node:{tag}" for tag in (release, NOW))
     cluster = found("reverted", image=old, minReadySeconds=15, dnsCacheSeconds=None)
     unheld = {pod["metadata"]["uid"] for pod in cluster.pods()}
     cluster.change(holdClusterVersion=True)
@@ -190,18 +170,18 @@ async def test_documented_upgrade_and_rollback_fail_no_call(
         ):
             async with tried.planned(name, partial(rolled, cluster, image)):
                 await asyncio.to_thread(step)
+            assert cluster.get()["status"]["clusterVersion"] == 5
     assert {member["nodeID"] for member in cluster.get()["status"]["members"]} == before
 
 
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("way", ["kubectl"], indirect=True)
-@pytest.mark.parametrize("release", ["from-newest"], ids=["previous"], indirect=True)
 async def test_upgrade_of_five_members_finishes_while_a_node_is_off(
     way: Way, release: str, installed: Kubernetes, found: Found, logs: LogKeeper
 ) -> None:
     """The Node fails under the old operator, so the new operator has no record of that fault."""
     way.install()
-    old, new = (f"{image_prefix(release)}node:{tag}" for tag in (release, NOW))
+    old, new = (f"localhost/oarlock/node:{tag}" for tag in (release, NOW))
     cluster = sick_members.found_five(installed, found, "five", image=old, dnsCacheSeconds=None)
     before = sick_members.list_node_ids(cluster)
 
