@@ -141,7 +141,7 @@ async def _bootstrap(node: Node) -> None:
     while node.participation.stage is Stage.OPENING:
         await node.changed.wait()
     await node.bootstrap("local", "local", 1)
-    while not node.ready or node.clients.is_version_pending():
+    while not node.ready or node.active_driver().replica.writes.awaits_version:
         if (failure := node.participation.failure) is not None or node.loop.time() > deadline:
             reason = failure or f"its state is {node.status().state}"
             raise Error(f"the store in {node.settings.data_dir} cannot start: {reason}", code="member_failed")

@@ -312,7 +312,7 @@ async def test_killed_follower_fires_the_member_down_and_quorum_at_risk_alerts(t
 
 
 async def test_nondeterministic_command_fires_the_states_differ_alert(tmp_path: pathlib.Path) -> None:
-    """A command that comes to another result on each member. Remedy: the corrected class, on one after the other."""
+    """A command that comes to another result on each member. Remedy: the current release and the corrected class."""
     options = "--machine", f"{SUPPORT / 'buggy_machines.py'}:Drift"
     released = releases.python("c3a9aec", tmp_path / "released")  # In that release, every member executes commands.
     async with watched(tmp_path, *options, faster=UNHURRIED, python=released) as now:
@@ -320,8 +320,13 @@ async def test_nondeterministic_command_fires_the_states_differ_alert(tmp_path: 
         (await now.cluster.http.post(f"{leader.client_url}/v1/commands/add")).raise_for_status()
         await now.fires("OarlockStatesDiffer critical")
         for member in now.cluster.members.values():
-            member.python = [sys.executable]
-        await restarted(now, "--machine", f"{SUPPORT / 'buggy_machines_fixed.py'}:Drift")
+            assert await asyncio.to_thread(member.stop) == 0
+        for member in now.cluster.members.values():
+            member.python, member.options = (
+                [sys.executable],
+                ["--machine", f"{SUPPORT / 'buggy_machines_fixed.py'}:Drift"],
+            )
+            member.start()
         await now.calms()
 
 

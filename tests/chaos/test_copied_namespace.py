@@ -167,12 +167,11 @@ async def test_an_upgraded_original_rejects_a_copy_that_runs_the_release(
         prod, staging = site.prod, site.staging
         async with writing(prod) as writes:
             await site.copy_volumes()  # The release cannot read a copy that is made after the upgrade.
-            for name, member in prod.members.items():
+            for member in prod.members.values():
                 assert await asyncio.to_thread(member.stop) == 0
-                member.python = CURRENT
-                member.start(*site.resolving)
-                await prod.participating(name)
-                await writes.more()
+            await site.start(prod, CURRENT)
+            await prod.participating(*NAMES)
+            await writes.more()
             await site.start(staging, released)
             await eventually(lambda: all(len(events(m, "member_duplicated")) == 2 for m in prod.members.values()))
             for member in staging.members.values():

@@ -1,15 +1,15 @@
-"""Delays the syncs of real members beside a member of release 0.5.0 (safety rules 57 and 58)."""
+"""Delays the syncs of real members beside a member of the previous release (safety rules 57 and 58)."""
 
 import asyncio
 import contextlib
 
 from tests.chaos.syscalls import injected
 from tests.support.process_cluster import cluster
-from tests.support.releases import V0_5_0, python
+from tests.support.releases import NEWEST, python
 from tests.support.waiting import async_wait_until
 
 
-async def test_slow_and_hung_disks_beside_an_earlier_release(tmp_path) -> None:
+async def test_slow_and_hung_disks_beside_the_previous_release(tmp_path) -> None:
     async def put(name) -> None:
         response = await running.http.put(f"{running.members[name].client_url}/v1/kv/k", content=b"v", timeout=20)
         assert response.is_success, response.text
@@ -22,7 +22,7 @@ async def test_slow_and_hung_disks_beside_an_earlier_release(tmp_path) -> None:
         return ((await running.status("b"))["impairment"], probe.status_code) == (impairment, probe_status)
 
     (sources := tmp_path / "released").mkdir()
-    released = python(V0_5_0, sources)
+    released = python(NEWEST, sources)
     async with cluster(tmp_path, "a", "b", "old", options=["--hold-cluster-version"]) as running:
         assert running.members["old"].stop() == 0
         running.members["old"].python = released

@@ -24,7 +24,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from pydantic import BaseModel
 from tests.property.fuzz_support import bends, mutated
-from tests.support.encoding import encode_frame, payload_of
+from tests.support.encoding import encode_frame
+from tests.support.old_entries import legacy_activation, legacy_call
 from tests.support.state_machine_driver import Driver
 from tests.unit.peers.support import EXAMPLE_IDS, EXAMPLES
 
@@ -474,7 +475,7 @@ ENTRIES = {
     EntryKind.CONFIGURATION: encode(PLACED.configuration),
     EntryKind.VERSION: msgspec.msgpack.encode(1),
     EntryKind.NOOP: MEMBER.id.encode(),
-    EntryKind.MACHINE: USERS.declaration(1),
+    EntryKind.MACHINE: legacy_activation(USERS, 1),
 }
 
 
@@ -544,7 +545,7 @@ def test_key_value_store_handles_any_command_payload(payload: bytes, how: list[t
 @given(payload=st.binary(max_size=300), how=bends)
 def test_custom_state_machine_handles_any_command_payload(payload: bytes, how: list[tuple[str, int, int]]) -> None:
     """A member forwards what another has sent; what it means is found out when it is applied, on all of them."""
-    written = payload_of(Noted._commands["write"], ("text",), {"most": 2})
+    written = legacy_call(Noted._commands["write"], ("text",), {"most": 2})
     with tempfile.TemporaryDirectory() as directory:
         driver = Driver(Path(directory) / "state.mdb", USERS)
         driver.apply([driver.entry(EntryKind.MACHINE, ENTRIES[EntryKind.MACHINE])])

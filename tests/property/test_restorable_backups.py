@@ -16,8 +16,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from tests.support.backup_files import intact_backup
-from tests.support.encoding import payload_of
 from tests.support.legacy_member import LegacyMember
+from tests.support.old_entries import legacy_call
 from tests.support.state_machine_driver import Driver
 
 from oarlock import Machine, Table, command
@@ -67,7 +67,7 @@ def restored_copy(driver: Driver) -> Driver:
 def test_backup_of_a_custom_machine_restores_the_same_rows(history: History) -> None:
     def apply(driver: Driver) -> None:
         for batch in history:
-            driver.commands(*(payload_of(call_of(Notes, Notes.write), write, {}) for write in batch))
+            driver.commands(*(legacy_call(call_of(Notes, Notes.write), write, {}) for write in batch))
 
     with LegacyMember(Notes) as member:
         apply(member.driver)

@@ -7,8 +7,8 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.support.encoding import payload_of
 from tests.support.in_process_member import running_member
+from tests.support.old_entries import legacy_activation, legacy_call
 from tests.support.state_machine_driver import Driver
 
 from oarlock.api.kv.parameters import MAX_ETAGS
@@ -142,10 +142,10 @@ def test_stored_results_count_against_their_limit_until_they_expire(
     largest = KEPT_RESULT_BYTES - (len(pack("x" * 1000)) - 1000)
 
     def keyed(key: str, size: int = largest) -> Command:
-        return Command(payload_of(call, (size,), {}, keyed=True), key, b"fingerprint")
+        return Command(legacy_call(call, (size,), {}, keyed=True), key, b"fingerprint")
 
     with closing(Driver(tmp_path / "state.mdb", machine)) as driver:
-        driver.apply([driver.entry(EntryKind.MACHINE, machine.declaration(1))])
+        driver.apply([driver.entry(EntryKind.MACHINE, legacy_activation(machine, 1))])
         for turn in range(3):
             for number in range(3):
                 assert driver.command(keyed(f"{turn}.{number}")).status == Status.OK

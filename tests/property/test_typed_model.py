@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
-from tests.support.encoding import payload_of
+from tests.support.old_entries import legacy_activation, legacy_call
 from tests.support.state_machine_driver import TickingClock, never
 
 from oarlock import Machine, Rejected, Table, Value, command
@@ -86,8 +86,8 @@ STEP = st.tuples(
 def _entries(commands: list[list[Any]], sizes: random.Random) -> list[Entry]:
     """The log: a version, then the commands in batches."""
     machine = TypedMachine(Played)
-    entries = [Entry(1, 1, EntryKind.MACHINE, 0, machine.declaration(1))]
-    left = [Command(payload_of(Played._commands["play"], (steps,), {})) for steps in commands]
+    entries = [Entry(1, 1, EntryKind.MACHINE, 0, legacy_activation(machine, 1))]
+    left = [Command(legacy_call(Played._commands["play"], (steps,), {})) for steps in commands]
     while left:
         size = sizes.randint(1, 4)
         batch, left = left[:size], left[size:]

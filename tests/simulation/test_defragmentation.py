@@ -210,8 +210,7 @@ def test_retained_snapshots_of_an_idle_member_shrink_too() -> None:
         assert member.node.revision == 4
 
 
-@pytest.mark.parametrize("version", [2, TypedMachine.version])
-def test_no_command_of_a_custom_state_machine_runs_twice(version: int) -> None:
+def test_no_command_of_a_custom_state_machine_runs_twice() -> None:
     executions = []
 
     class Counter(Machine):
@@ -222,8 +221,7 @@ def test_no_command_of_a_custom_state_machine_runs_twice(version: int) -> None:
             executions.append(self.count.get())
             self.count.set(self.count.get() + 1)
 
-    release = type("Release", (TypedMachine,), {"version": version})
-    with running_cluster(0, 1, machine=lambda _: release(Counter, work_clock=lambda: 0.0)) as cluster:
+    with running_cluster(0, 1, machine=lambda _: TypedMachine(Counter, work_clock=lambda: 0.0)) as cluster:
         member = cluster.leader
         member.command_delay = lambda: 0.03
         run, calls = start(member), []
@@ -232,7 +230,7 @@ def test_no_command_of_a_custom_state_machine_runs_twice(version: int) -> None:
             cluster.sleep(0.02)
         assert {cluster.finish(call).status for call in calls} == {200}
         assert executions == list(range(len(calls)))
-        assert "needs cluster version 3" in str(run.exception()) if version == 2 else run.result()
+        assert run.result()
 
 
 def test_clients_never_go_back_in_time_after_a_failed_commit() -> None:

@@ -7,10 +7,9 @@ from collections import Counter
 import pytest
 from tests.simulation.infrastructure.scheduler import Violated
 from tests.simulation.scenario import opened, run_scenario
-from tests.simulation.scenarios.machines import DriftingScenario, Movers, SavingsLedger, SavingsScenario
+from tests.simulation.scenarios.machines import Movers, SavingsLedger, SavingsScenario
 
 from oarlock.cluster.versions import LATEST_VERSION
-from oarlock.runtime.replica.replica import Replica
 
 EVENTS = 8_000
 
@@ -20,13 +19,6 @@ EVENTS = 8_000
 def test_no_money_is_made_or_lost(seed: int) -> None:
     scenario = run_scenario(seed, EVENTS, kind=SavingsScenario)
     assert scenario.clients.acknowledged
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("first", range(0, 12, 6))
-def test_diverged_members_agree_after_the_state_machine_is_corrected(first: int) -> None:
-    scenarios = [run_scenario(seed, EVENTS, kind=DriftingScenario) for seed in range(first, first + 6)]
-    assert sum(scenario.world.reached["log: state_replacement_started"] for scenario in scenarios) > 5
 
 
 def test_runs_reach_the_expected_coverage() -> None:
@@ -40,8 +32,8 @@ def test_runs_reach_the_expected_coverage() -> None:
     assert reached["log: class_version_raised"] > 4
 
 
-def test_execution_on_the_leader_starts_in_the_middle_of_a_run() -> None:
-    """Safety rule 34 (mixed versions): the ledger accounts for the calls before the switch and the executions after."""
+def test_the_cluster_version_rises_in_the_middle_of_a_run() -> None:
+    """Safety rule 34 (mixed versions): the ledger accounts for the commands before and after the switch."""
     for seed in range(1, 16, 2):
         with opened(seed, kind=SavingsScenario) as scenario:
             ledger: SavingsLedger = scenario.oracles.ledger  # type: ignore[assignment]
@@ -50,13 +42,7 @@ def test_execution_on_the_leader_starts_in_the_middle_of_a_run() -> None:
             scenario.run(1_000)
             if 20 < calls < len(ledger.occurrences) - 5 and ledger.execution > (0, 0):
                 return
-    pytest.fail("no run had commands both before and after cluster version 3")
-
-
-def test_oracle_detects_cluster_version_3_with_different_states(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Replica, "_states_match", lambda *_: True)
-    with pytest.raises(Violated, match=r"\[state hash\]"):
-        [run_scenario(seed, EVENTS, kind=DriftingScenario) for seed in range(1, 12, 2)]
+    pytest.fail("no run had commands both before and after the latest cluster version")
 
 
 @pytest.mark.parametrize("outcome", [77, "not_applied"])

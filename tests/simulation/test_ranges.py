@@ -18,7 +18,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 
 EVENTS = 10_000
 POINTS = (
-    *("ranges: rejected before version 4", "ranges: revision 1 has no change", "ranges: RangeTxn, OK"),
+    *("ranges: revision 1 has no change", "ranges: RangeTxn, OK"),
     *("ranges: RangeTxn, NOT_FOUND", "ranges: RangeTxn, LEASE_NOT_FOUND"),
     *("ranges: GrantLease, LEASE_EXISTS", "ranges: read in the middle of a revision"),
     *("ranges: read a compacted revision", "log: snapshot_installed", "ranges: a snapshot ended a pin"),

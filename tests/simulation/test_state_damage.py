@@ -28,10 +28,10 @@ from tests.simulation.damage_support import (
 )
 from tests.simulation.scripted import ScriptedCluster, running_cluster
 from tests.support.disk.page_damage import Damage, pages_of
+from tests.support.old_entries import holding_at
 
 from oarlock.kv.metadata import read_metadata
 from oarlock.machine.integrity.verify import Verdict
-from oarlock.peers.messages import Report
 from oarlock.raft.state import Role
 from oarlock.runtime.settings import RetainSnapshots
 from oarlock.runtime.state import scrubber
@@ -160,19 +160,6 @@ def test_damage_ends_when_a_complete_scrub_no_longer_finds_it() -> None:
         assert condition(member) == "damaged"
         flip(member, b"badance=1000")  # The kernel has replaced a damaged page of its cache.
         cluster.until(lambda: condition(member) == "intact", 60)
-
-
-def test_peer_of_an_earlier_release_leads_but_is_not_asked_for_its_state() -> None:
-    with started() as cluster:
-        member, received = cluster.leader, []
-        for other in (others := cluster.followers):
-            driver(other).data.repair.receive = received.append
-        damaged = flip(member)
-        assert is_rejected(get(cluster, member))
-        cluster.until(lambda: condition(member) == "damaged" and member.node.leader not in ("", member.node.node_id))
-        assert {type(message) for message in received} == {Report}
-        del driver(next(other for other in others if other is not cluster.leader)).data.repair.receive
-        assert_repaired(cluster, member, damaged)
 
 
 @pytest.mark.parametrize("snapshots", [False, True])
@@ -340,9 +327,9 @@ def test_failed_verifier_is_not_evidence_of_damage() -> None:
 
 
 def test_hash_mismatch_from_a_flipped_bit_ends_in_a_repair(monkeypatch) -> None:
-    """With a held version, the digest that a put subtracts from the state hash has no checksum."""
+    """Below cluster version 5, the digest that a put subtracts from the state hash has no checksum."""
     monkeypatch.setattr(ScriptedCluster, "_is_ready", lambda _, member: member.node is not None and member.node.ready)
-    with started(snapshots=True, hold_cluster_version=True) as cluster:
+    with holding_at(4), started(snapshots=True, hold_cluster_version=True) as cluster:
         member = cluster.followers[0]
         with member.state.reader() as trees:
             digest = read_metadata(trees).digest

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from hashlib import blake2b
 
+from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.machine import (
     ApplyContext,
     ContentSummary,
@@ -30,7 +31,7 @@ def digest(name: bytes, count: int) -> int:
 
 class CounterMachine(WithoutVersions):
     name = "counter"
-    version = 3  # one may raise it twice
+    version = OLDEST_SERVED_VERSION
     trees = ("counts", "totals")
 
     def begin(self, trees: Trees) -> CounterSession:

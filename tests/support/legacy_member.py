@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Self
 
-from tests.support.encoding import payload_of
+from tests.support.old_entries import legacy_activation, legacy_call
 from tests.support.state_machine_driver import Driver
 
 from oarlock import Machine
@@ -41,11 +41,11 @@ class LegacyMember:
 
     def upgrade(self, cls: type[Machine]) -> None:
         self.restart(cls)
-        self.driver.apply([self.driver.entry(EntryKind.MACHINE, self._machine.declaration(cls.version))])
+        self.driver.apply([self.driver.entry(EntryKind.MACHINE, legacy_activation(self._machine, cls.version))])
 
     def do(self, command: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
         call = call_of(self._machine.cls, command)
-        return value_of(call, self.driver.command(payload_of(call, arguments, named)))
+        return value_of(call, self.driver.command(legacy_call(call, arguments, named)))
 
     @contextmanager
     def read(self) -> Iterator[Any]:

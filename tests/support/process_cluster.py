@@ -26,6 +26,7 @@ from typing import Any
 import httpx
 from tests.support.fork_server import Forked
 
+from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.raft.types import EntryKind
 from oarlock.storage.log_dump import scan
 
@@ -186,10 +187,10 @@ class ProcessCluster:
         if len(names) > 1:
             await self.reconfigure(*names)
         await self.ready(*names)
-        if list(self.python) == [sys.executable]:  # Leases and permissions are rejected until version 2 is committed.
+        if list(self.python) == [sys.executable]:  # Tests expect that the log is at rest.
             async with asyncio.timeout(30):
                 for name in names:
-                    while (await self.status(name))["cluster_version"] < 2:  # noqa: ASYNC110
+                    while (await self.status(name))["cluster_version"] < OLDEST_SERVED_VERSION:  # noqa: ASYNC110
                         await asyncio.sleep(0.02)
 
     async def status(self, name: str) -> dict[str, Any]:

@@ -5,13 +5,16 @@ from __future__ import annotations
 import random
 import shutil
 from collections.abc import Mapping
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 from tests.support.in_process_member import until, without_gc_tuning
+from tests.support.old_entries import holding_at
 
+from oarlock.cluster.versions import RANGES_SINCE
 from oarlock.kv import KvMachine
 from oarlock.kv import commands as kv
 from oarlock.kv.key_ranges import NO_END
@@ -123,8 +126,10 @@ async def record(
     rng, url, recording = random.Random(seed), "http://127.0.0.1:1", Recording(root / "crashed", root / "stopped")
     tuning = Tuning(checkpoint_seconds=1e9, busy_bytes=1 << 40, segment_bytes=48 << 10)
     settings = NodeSettings("m", recording.stopped, url, url, "token", hold_cluster_version=held, tuning=tuning)
-    node = await Node.start(settings, KvMachine(), pytest.fail, without_gc_tuning())
-    try:
+    async with AsyncExitStack() as stack:
+        stack.enter_context(holding_at(RANGES_SINCE))
+        node = await Node.start(settings, KvMachine(), pytest.fail, without_gc_tuning())
+        stack.push_async_callback(node.stop)
         await until(node, lambda: node.driver is not None)
         await node.bootstrap("request", "cluster", 1)
         await until(node, lambda: node.environment.cluster_version >= 4)
@@ -151,6 +156,4 @@ async def record(
         await node.driver.data.log_tail.writer.call(
             lambda _: shutil.copytree(recording.stopped / "wal", recording.crashed / "wal")
         )
-    finally:
-        await node.stop()
     return recording

@@ -1,7 +1,8 @@
-"""Lists the released commits, whose data, members and Kubernetes objects every later version must support.
+"""Lists the released commits, whose data and Kubernetes objects every later version must open.
 
-Add each new release at the end of `RELEASED`. A test that depends on the behavior of one release must name that release
-instead of `NEWEST`.
+Only members of `NEWEST` form a cluster with the current sources. Add each new release at the end of `RELEASED`, and
+record its data with `tests/golden/releases/record.py`. A test that depends on the behavior of one release must name
+that release instead of `NEWEST`.
 """
 
 from __future__ import annotations

@@ -28,6 +28,7 @@ from dataclasses import dataclass, field
 import msgspec
 from tests.support.raft.cluster import first_entry, node_id
 
+from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.machine.command import Command, Result, decode_batch
 from oarlock.peers.messages import Forward, ForwardReply, PeerMessage
 from oarlock.raft.configurations import NOTHING_PLACED
@@ -81,7 +82,7 @@ class Toy:
     term: int = 0
     applied: list[tuple[int, bytes]] = field(default_factory=list)  # (index, payload)
     placed: PlacedConfiguration = NOTHING_PLACED
-    version: int = 0
+    version: int = OLDEST_SERVED_VERSION
     time_ms: int = 0
 
     def apply(self, entry: Entry) -> list[Result]:
@@ -185,6 +186,7 @@ class ReplicaCluster:
             entries=entries,
         )
         site.replica = Replica(core, self.now, self.limits, first_number=self.rng.getrandbits(56))
+        site.replica.set_cluster_version(site.machine.version)
         site.up = True
         self._reconnect()
 
@@ -418,7 +420,7 @@ class ReplicaCluster:
                 site.to_apply.popleft()
                 site.markers -= 1
                 site.machine = self.snapshots[head.digest].copy()
-                site.replica.cluster_version = site.machine.version
+                site.replica.set_cluster_version(site.machine.version)
                 site.replica.installed(head)
                 continue
             site.to_apply.popleft()
@@ -427,7 +429,7 @@ class ReplicaCluster:
             entries.append(head)
             results.append(site.machine.apply(head))
         if entries:
-            site.replica.cluster_version = site.machine.version
+            site.replica.set_cluster_version(site.machine.version)
             site.replica.applied(entries, results)
             self._deliver(site, site.replica.outputs.take())
 

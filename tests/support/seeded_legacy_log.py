@@ -26,6 +26,15 @@ from oarlock.raft.types import Entry, EntryKind
 from oarlock.typed import TypedMachine
 
 
+def activation(machine: TypedMachine) -> bytes:
+    """Only the release still writes this entry. The current sources must describe the class identically."""
+    if hasattr(machine, "declaration"):
+        return machine.declaration(machine.cls.version)
+    from oarlock.typed.log_entries import VersionEntry, encode
+
+    return encode(VersionEntry(machine.cls.version, machine.cls._legacy_schema()))
+
+
 class Color(enum.StrEnum):
     RED = "red"
     BLUE = "blue"
@@ -226,7 +235,7 @@ def replay(path: Path, seed: int) -> None:
             STEPS[:] = ["None" if "reverse" in one or "st(prefix" in one or "t(stop" in one else one for one in EVERY]
         calls(2 if cls.version == 1 else 20)
         STEPS[:] = EVERY if cls.version < 3 else STEPS
-        declaration = machine.declaration(cls.version)
+        declaration = activation(machine)
         print(json.dumps(msgspec.msgpack.decode(declaration)[:2], sort_keys=True))
         apply(EntryKind.MACHINE, declaration)
         calls(100)

@@ -9,6 +9,8 @@ from typing import Final
 
 from packaging.version import InvalidVersion, Version
 
+from oarlock.version import __version__
+
 PREVIOUS_RELEASE: Final = "0.7"
 """The oldest release whose members can form a cluster with members of this release."""
 
@@ -28,3 +30,12 @@ def is_before_previous_release(text: str) -> bool:
     """Returns True if `text` names a release from which no rolling upgrade leads to this one."""
     release = parse_release(text)
     return release != UNKNOWN_RELEASE and release.release < Version(PREVIOUS_RELEASE).release
+
+
+def explain_skipped_release(member: str, release: str) -> str:
+    """Returns why a member of this release refuses `member`, which runs the older `release`, and the remedy."""
+    return (
+        f"Oarlock {__version__} cannot form a cluster with {member}, which runs Oarlock {parse_release(release)}. A"
+        f" rolling upgrade works only from release {PREVIOUS_RELEASE}. Either upgrade every member to that release"
+        f" first, or take a backup, stop all members, and then start them with Oarlock {__version__}"
+    )

@@ -32,8 +32,8 @@ def scope_of(url: str) -> str:
 def scopes_differ(scope: str, url: str, other_scope: str, other_url: str) -> bool:
     """Returns True if the scopes and peer URLs of two members show that they belong to different installations.
 
-    A member may report no scope, because it runs an older release or has not been restarted with a scope yet. For such
-    a member, this function uses the default scope, which `scope_of` derives from the member's URL.
+    A member may report no scope, because it has not been restarted with a scope yet. For such a member,
+    this function uses the default scope, which `scope_of` derives from the member's URL.
 
     An administrator adds `--scope` to one member at a time, so for a while only some members of a cluster have it. A
     member with an explicit scope and a member without one therefore count as the same installation if their default

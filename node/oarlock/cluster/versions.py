@@ -1,7 +1,8 @@
-"""Names the first cluster version of each feature that older members lack (safety rule 34, mixed versions).
+"""Names the first cluster version of each feature (safety rule 34, mixed versions).
 
-A feature may be used only while the active cluster version is at least its number here. A version is final once it is
-released, so a new replicated command or format needs a number that no release announces.
+An entry is applied as the cluster version at its index prescribes, so old logs replay as they did. Requests check only
+the versions above `OLDEST_SERVED_VERSION`. A version is final once it is released, so a new replicated command or
+format needs a number that no release announces.
 """
 
 from typing import Final
@@ -30,8 +31,6 @@ OPTIONAL_SNAPSHOTS_SINCE: Final = 5
 """A member may rely on its checkpoint alone, which earlier releases cannot read (rule 47, snapshot policy)."""
 CHANGE_RECORDS_SINCE: Final = 5
 """Each new version of a key is stored with its time and its caller (rule 22, store layout)."""
-FAILED_TIMERS_SINCE: Final = 5
-"""A timer whose command fails is retried or kept (rule 41, timers and waiting commands)."""
 REVERT_SINCE: Final = 5
 """The key-value store has the command Revert (rule 55, undo)."""
 USERS_SINCE: Final = 5
@@ -48,10 +47,7 @@ RELEASE_RESERVE_SINCE: Final = 6
 PERMISSION_BYTES_SINCE: Final = 6
 """The total size of all permissions is limited (rule 36, replicated permissions)."""
 
+OLDEST_SERVED_VERSION: Final = 5
+"""The version of the previous release. Older data opens, but the cluster accepts no write until it has this version."""
 LATEST_VERSION: Final = 6
 """The highest version that this release supports, for the key-value store and for custom state machines."""
-
-
-def initial_held_version(*, is_custom_machine: bool) -> int:
-    """Returns the version with which an empty cluster starts if its version is held. Release 0.3.0 can run it."""
-    return EXECUTES_SINCE if is_custom_machine else RANGES_SINCE

@@ -276,8 +276,8 @@ class Signature:
         """Encodes the arguments deterministically.
 
         If release 0.2.0 supported the parameter types, the bytes are the same as in that release. In that case, the
-        bytes include the values that default factories generated, because the bytes can be written to the log before
-        cluster version 3 is active. A factory can generate a different value when the call is retried, so use
+        bytes include the values that default factories generated, as in the log entries from before cluster
+        version 3. A factory can generate a different value when the call is retried, so use
         `fingerprint` instead of this method to recognize a retry.
         """
         if self.legacy is None:

@@ -215,11 +215,6 @@ class Calls:
         """Proposes the command once, and waits for its result. Raises Error if no result arrives."""
         node, key = self._node_with_leader(), attempts.key
         with public_errors():
-            if node.clients.is_version_pending():
-                raise RequestError("not_ready", "the cluster is activating a new cluster version; try again shortly")
-            if wait is not None and node.environment.cluster_version < self._runner.machine.executes_since:
-                reason = "waiting requires cluster version 3, which becomes active once every member has been upgraded"
-                raise Error(reason, code="not_ready", retryable=True, status=503)
             context = RequestContext(idempotency_key=key)
             write = self._service().prepare(context, command.call, command.arguments, lambda result: result, wait)
         future = node.propose(write.payload, key, write.fingerprint)

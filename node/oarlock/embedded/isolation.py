@@ -96,7 +96,7 @@ class _IsolatedRunner(NodeRunner):
         """Waits until the member accepts every kind of call. Raises Error if the class cannot be activated."""
         while True:
             node = self._check_enabled()
-            if self.joined and node.ready and not node.clients.is_version_pending():
+            if self.joined and node.ready:
                 return
             if failure := self.machine.activation_failure:
                 raise Error(failure, code="member_failed")

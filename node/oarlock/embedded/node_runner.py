@@ -29,6 +29,7 @@ from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.node import Node
 from oarlock.runtime.request_failures import lack_of_resources
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.startup.upgrade_check import UpgradeRefused
 from oarlock.runtime.status import state_of
 from oarlock.storage.errors import DirectoryInUse, StorageError
 from oarlock.tls import CA_VARIABLE, TlsError, default_client_context
@@ -103,9 +104,11 @@ class NodeRunner:
         try:
             node = await asyncio.shield(opening)
         except asyncio.CancelledError:
-            with contextlib.suppress(StorageError, OSError):
+            with contextlib.suppress(StorageError, OSError, UpgradeRefused):
                 await (await opening).stop()  # releases the lock on the data directory
             raise
+        except UpgradeRefused as error:
+            raise Error(str(error), code="data_directory") from None
         except DirectoryInUse as error:
             reason = (
                 f"{self.settings.data_dir} cannot be used: {error}; run the program in a single process (--workers 1)"

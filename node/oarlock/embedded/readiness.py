@@ -33,7 +33,8 @@ def _local_reason(node: Node) -> str:
         return f"a membership change is in progress{_missing_voters(node)}"
     if node.node_id not in configuration.voter_ids:
         return status.reason or "it is not a voter yet"
-    if node.ready or node.participation.stop_requested:  # The application's last requests can still use the member.
+    is_serving = node.ready or node.participation.stop_requested  # The application's last requests are still served.
+    if is_serving and not node.active_driver().replica.writes.awaits_version:
         return ""
     return status.reason or "the cluster does not accept commands yet"
 

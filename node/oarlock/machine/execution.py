@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple, Protocol
 
-from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.machine.command import MEMBER, Command, Result
 from oarlock.machine.thread_reader import ThreadReader
 
@@ -40,7 +39,6 @@ class Assignment(NamedTuple):
     wall_ms: int
     class_due: int = 0
     own_work: bool = True
-    cluster_version: int = LATEST_VERSION
     read_set_bytes: int = 1 << 62  # the memory for the recorded reads of all waiting commands
 
 

@@ -248,17 +248,8 @@ class StateMachine(Inspector, Protocol):
     def failing_periodic_commands(self, time_ms: int) -> tuple[str, ...]:
         """Returns the periodic commands that failed on this member in the period which includes `time_ms`."""
 
-    def declaration(self, version: int) -> bytes:
-        """Returns the content of the log entry that activates `version` of a custom state machine's class."""
-
     def restricted_tables(self, trees: Trees) -> tuple[str, ...]:
         """Returns the tables on which this member, as the leader, may reject writes until its class is active."""
-
-    def dry_run_migration(self, trees: Trees, time_ms: int) -> Iterator[None]:
-        """Performs a dry run of the migration of a custom state machine to `class_version`, and writes nothing.
-
-        Yields wherever the event loop may run. Exceptions from the migration propagate.
-        """
 
     def begin(self, trees: Trees) -> Session:
         """Starts a session in a write transaction."""
@@ -311,17 +302,11 @@ class WithoutVersions:
     executes_since = 0
     tree_checks: tuple[TreeCheck, ...] = ()
 
-    def declaration(self, version: int) -> bytes:
-        raise AssertionError("this state machine has no class version to declare")
-
     def restricted_tables(self, trees: Trees) -> tuple[str, ...]:
         return ()
 
     def failing_periodic_commands(self, time_ms: int) -> tuple[str, ...]:
         return ()
-
-    def dry_run_migration(self, trees: Trees, time_ms: int) -> Iterator[None]:
-        raise AssertionError("this state machine has no class version to migrate to")
 
     def check(self, trees: Trees) -> None:
         """Accepts any stored state. Only a custom state machine has a user-defined schema that could fail to match."""

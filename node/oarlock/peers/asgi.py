@@ -3,8 +3,8 @@
 Invariants:
 * The cluster's bearer token is checked first, in constant time. Without a valid token, nothing is parsed, changed or
   reported to the runtime.
-* The handshake is checked next, as safety rule 31 (peer handshake) requires: first its format, and then the identities
-  of both members. Only then is the runtime asked whether to accept the sender.
+* The handshake is checked next, as safety rule 31 (peer handshake) requires: its format, the identities of both
+  members, and the sender's release. Only then is the runtime asked whether to accept the sender.
 * A valid request has no body. If a body is sent, it is ignored.
 """
 
@@ -136,14 +136,14 @@ class RaftStreamApp:
                     HandshakeResult.BAD_HELLO,
                     f"the handshake has the kind {handshake.kind}, but this path needs {kind}",
                 )
+            result = check_identity(self._transport.local_identity(), handshake)
+            if result is HandshakeResult.OK:
+                result = await self._transport.check_handshake(handshake)
         except BadHandshake as error:
             self._transport.counters.rejected[error.verdict.value] += 1
             await self._send_error(send, STATUS[error.verdict], error.verdict.value, str(error))
             return None
-        result = check_identity(self._transport.local_identity(), handshake)
-        if result is HandshakeResult.OK:
-            result = await self._transport.check_handshake(handshake)
-        elif result is HandshakeResult.WRONG_TARGET and self._transport.is_removed(handshake.node_id):
+        if result is HandshakeResult.WRONG_TARGET and self._transport.is_removed(handshake.node_id):
             # A removed sender must learn of its removal, even if it addresses only members that have been replaced.
             result = HandshakeResult.REMOVED
         if result is HandshakeResult.OK:

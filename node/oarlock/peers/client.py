@@ -55,10 +55,6 @@ class PeerDisconnected(PeerUnreachable):
     """The peer accepted the connection, and closed it without a response."""
 
 
-class PeerLacksRoute(PeerUnreachable):
-    """The peer responded with status 404, as an older release does for a newer route."""
-
-
 class HandshakeRejected(Exception):
     """The peer responded with an error.
 
@@ -70,6 +66,7 @@ class HandshakeRejected(Exception):
         super().__init__(f"{status} {code}: {why}")
         self.status = status
         self.code = code
+        self.why = why
         self.handshake = handshake
 
 
@@ -219,8 +216,7 @@ class PeerClient:
                 if response.status_code == 401:
                     raise PeerUnreachable("it rejects the cluster token")
                 if response.status_code != 200:
-                    kind = PeerLacksRoute if response.status_code == 404 else PeerUnreachable
-                    raise kind(f"it responds with status {response.status_code}")
+                    raise PeerUnreachable(f"it responds with status {response.status_code}")
                 async for chunk in response.aiter_raw():
                     body += chunk
                     if len(body) > max_bytes:
@@ -259,8 +255,7 @@ def _http(tls: ssl.SSLContext) -> httpx.AsyncClient:
 def check_response(sent: Handshake, peer_handshake: Handshake) -> None:
     """Checks that a successful response comes from the intended member.
 
-    If it does not, raises HandshakeRejected (wrong_scope or wrong_target). The requesting member has to check the scope
-    too, because a peer that runs an older release accepts requests from any scope.
+    If it does not, raises HandshakeRejected (wrong_scope or wrong_target).
     """
     if in_other_scope(sent, peer_handshake):
         raise HandshakeRejected(

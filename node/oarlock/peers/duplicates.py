@@ -64,18 +64,13 @@ class Duplicates:
         If two processes use one node ID, the process that connected first is the original, and the other is the
         duplicate. A known duplicate is rejected even while the original is restarting. The duplicate must not take the
         original's place, because it lacks the log entries that the original has acknowledged.
-
-        Older releases send no process ID. If the duplicate runs such a release, it cannot be distinguished from a
-        legitimate process that later starts at the same address. That later process must not be rejected forever. This
-        member therefore forgets such a duplicate some time after the original process has disconnected.
         """
         key = handshake.node_id, handshake.process
         first = self._connected(handshake.node_id)
         if first == handshake.process:
             return False
         if key in self._confirmed:
-            if first is not None or handshake.process_id:
-                self.report(handshake)
+            self.report(handshake)
             return True
         if first is not None and key not in self._suspects:
             _put(self._suspects, key, _Suspect(handshake, first, self._now))

@@ -23,7 +23,7 @@ MAX_FRAME_BYTES = CEILING_REQUEST_BYTES + (4 << 20)
 """The maximum size of a frame's payload.
 
 An Append message holds at most 1 MiB, or one command (safety rule 32, entry batching). A command can be slightly larger
-than its request. Release 0.3.0 accepts only 4 MiB, so members admit large requests only from cluster version 5 on.
+than its request.
 """
 
 HEADER = struct.Struct(">II")

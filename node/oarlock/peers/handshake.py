@@ -21,6 +21,7 @@ from msgspec import Struct
 
 from oarlock.cluster.scope import scopes_differ
 from oarlock.raft.types import NodeId
+from oarlock.version import __version__
 
 FORMAT_VERSION = 1
 """The version of the format of frames, messages and the handshake. See safety rule 34 (mixed versions)."""
@@ -44,10 +45,7 @@ class HandshakeKind(StrEnum):
 
 
 Process = tuple[str, str, str]
-"""Identifies a process by the peer URL, IP address and process ID in its handshake.
-
-Older releases send an empty process ID.
-"""
+"""Identifies a process by the peer URL, IP address and process ID in its handshake."""
 
 
 class Handshake(Struct, frozen=True):
@@ -65,9 +63,10 @@ class Handshake(Struct, frozen=True):
     * `access_at` is the index of the latest entry that enabled or disabled authentication, or 0 if the sender knows of
       no such entry.
     * `scope` is the sender's scope, for safety rule 38 (copy isolation). `process_id` is generated randomly at each
-      start, for safety rule 39 (duplicate processes). Older releases send neither.
+      start, for safety rule 39 (duplicate processes).
     * `holds_version` asks the leader not to raise the cluster version.
     * `holds_class_version` asks the leader not to activate a newer version of a custom state machine.
+    * `release` is the sender's release of Oarlock. It is empty up to release 0.7 (see `releases.py`).
     """
 
     format_version: int
@@ -87,6 +86,7 @@ class Handshake(Struct, frozen=True):
     process_id: str = ""
     holds_version: bool = False
     holds_class_version: bool = False
+    release: str = ""
 
     @property
     def process(self) -> Process:
@@ -147,7 +147,10 @@ STATUS = {
 
 
 class BadHandshake(Exception):
-    """A handshake or a peer URL is malformed or has an unknown format. `verdict` is BAD_HELLO or UNKNOWN_FORMAT."""
+    """A handshake or a peer URL is malformed, or comes from a release with which this member cannot work.
+
+    `verdict` is BAD_HELLO or UNKNOWN_FORMAT, or NOT_READY while the sender's release is not known.
+    """
 
     def __init__(self, verdict: HandshakeResult, why: str) -> None:
         super().__init__(why)
@@ -188,6 +191,7 @@ def make_handshake(
         local.process_id,
         local.holds_version,
         local.holds_class_version,
+        __version__,
     )
 
 

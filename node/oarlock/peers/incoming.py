@@ -28,7 +28,7 @@ from oarlock.peers.client import (
     removed_by,
 )
 from oarlock.peers.frames import FrameError, FrameReader
-from oarlock.peers.handshake import Handshake, HandshakeKind, Process
+from oarlock.peers.handshake import Handshake, HandshakeKind, HandshakeResult, Process
 from oarlock.peers.messages import KINDS, PeerMessage, StreamKind, Undecodable, decode_message
 from oarlock.peers.options import SLOW_STAGE_FACTOR, PeerCounters, PeerOptions
 from oarlock.peers.stream_client import DialStage, StreamBroken
@@ -53,6 +53,7 @@ class LinkOwner(Protocol):
     def handshake_for(self, peer: NodeId, kind: HandshakeKind) -> Handshake: ...
     def addresses_of(self, peer: NodeId) -> list[DialAddress]: ...
     def deliver(self, message: PeerMessage) -> None: ...
+    async def check_release(self, response: Handshake, address: DialAddress) -> None: ...
     def admit_response(self, response: Handshake) -> None: ...
     def received_handshake(self, handshake: Handshake) -> None: ...
     def stream_closed(self, peer: NodeId, kind: StreamKind) -> None: ...
@@ -168,7 +169,8 @@ class Link:
                     return
             except HandshakeRejected as rejection:
                 self.last_failure = str(rejection)
-                errors[address.name] = PeerError("rejected", f"{address.base_url}: {rejection.code}")
+                why = rejection.why if rejection.code == HandshakeResult.UNKNOWN_FORMAT else rejection.code
+                errors[address.name] = PeerError("rejected", f"{address.base_url}: {why}")
                 self._owner.counters.refused[rejection.code] += 1
                 reporter = removed_by(handshake, rejection)
                 if reporter is not None:
@@ -202,6 +204,7 @@ class Link:
             )
             async with timeout, opening as (stream, response):
                 check_response(handshake, response)
+                await self._owner.check_release(response, address)
                 self._owner.admit_response(response)
                 opened = True
                 self._opened(timeout, response)

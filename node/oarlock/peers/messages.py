@@ -77,7 +77,7 @@ class ForwardReply(Struct, frozen=True, array_like=True, tag=15):
     """The reply to the Forward whose number is `request`. It has one result for each command, in the same order.
 
     A leader adds its `term` and its `commit` index, which have the effect of a CommitNotice. The receiver can then
-    apply its clients' writes at once. Releases up to 0.6.0 neither send nor read these fields.
+    apply its clients' writes at once.
     """
 
     sender: NodeId
@@ -101,15 +101,11 @@ class Report(Struct, frozen=True, array_like=True, tag=16):
       version was activated.
     * `state_budget` is the largest state size at which the follower's disk has room for more than five minutes of
       history (see `state_budget` in the runtime). The field is None if the follower has not measured its disk yet.
-      If the state exceeds any member's budget, the leader compacts all history older than five minutes. A member of an
-      older release does not send this field, so its budget counts as 0. The cluster therefore keeps only five minutes
-      of history until that member is upgraded.
+      If the state exceeds any member's budget, the leader compacts all history older than five minutes.
     * `is_damaged` asks for a StateCondition. A member with a damaged state sends such a report to every peer.
     * `defragmentation` is 1 if the follower is waiting for its turn to defragment, and 2 if it is defragmenting.
     * `wall_ms` is the follower's Unix time, and `leader_ahead_ms` is how far the date of the leader's last Compared
-      message was ahead of that clock. Releases up to 0.5.0 send neither.
-
-    Older members ignore the fields that they do not know.
+      message was ahead of that clock.
     """
 
     sender: NodeId
@@ -120,7 +116,7 @@ class Report(Struct, frozen=True, array_like=True, tag=16):
     outgrown: bool = False
     asks: bool = False
     origin: tuple[int, StateHash] = (0, "")
-    state_budget: int | None = 0
+    state_budget: int | None = None
     defragmentation: int = 0
     is_damaged: bool = False
     wall_ms: int | None = None
@@ -143,8 +139,8 @@ class Diverged(Struct, frozen=True, array_like=True, tag=17):
 class Compared(Struct, frozen=True, array_like=True, tag=18):
     """Sent by the leader of `term` after it has compared state hashes.
 
-    `alike` is True unless the leader has found a member whose state differs from its own. Older members cannot decode
-    this message, so the leader sends it only to members that request it with `Report.asks`.
+    `alike` is True unless the leader has found a member whose state differs from its own.
+    The leader sends this message to the members that request it with `Report.asks`.
 
     `may_defragment` is True if it is the receiver's turn. See safety rule 52 (defragmentation).
     """
@@ -154,7 +150,7 @@ class Compared(Struct, frozen=True, array_like=True, tag=18):
     term: int
     alike: bool
     may_defragment: bool = False
-    wall_ms: int | None = None  # the leader's Unix time, or None up to release 0.5.0
+    wall_ms: int | None = None  # the leader's Unix time
 
 
 class TakeState(Struct, frozen=True, array_like=True, tag=19):

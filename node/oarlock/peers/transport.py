@@ -29,6 +29,7 @@ from oarlock.peers.asgi import RaftStreamApp
 from oarlock.peers.client import DialAddress, HandshakeRejected, PeerClient, PeerUnreachable, addresses, check_response
 from oarlock.peers.duplicates import Duplicates
 from oarlock.peers.handshake import (
+    STATUS,
     BadHandshake,
     Handshake,
     HandshakeKind,
@@ -43,6 +44,7 @@ from oarlock.peers.incoming import Link, PeerError
 from oarlock.peers.messages import KINDS, Forward, PeerMessage, StreamKind, encode_message
 from oarlock.peers.options import NARROW_LINK_FACTOR, PeerCounters, PeerOptions
 from oarlock.peers.outgoing import Outbox
+from oarlock.peers.releases import ReleaseCheck
 from oarlock.peers.snapshot_fetch import fetch_file
 from oarlock.peers.tokens import ClusterTokens
 from oarlock.raft.types import Member, NodeId, SnapshotMeta
@@ -145,6 +147,7 @@ class Transport:
         self.rng = rng if rng is not None else Random()
         self.client = client if client is not None else PeerClient(tokens)
         self.asgi = RaftStreamApp(self, tokens)
+        self._releases = ReleaseCheck(self.client, self.options.dial_timeout_seconds)
         self.local_identity = local
         self._local_id = local_id
         self.is_removed = is_removed
@@ -193,6 +196,7 @@ class Transport:
             self._stop_links(peer)
         if self._stopping:
             await asyncio.wait(self._stopping)
+        await self._releases.close()
         await self.client.close()
 
     def set_peers(self, members: Iterable[Member]) -> None:
@@ -288,6 +292,11 @@ class Transport:
         links = (peer.links.get(StreamKind.CONTROL) for peer in self._peers.values() if peer.configured)
         return {link.peer: error for link in links if link is not None and (error := link.lasting_error) is not None}
 
+    def release_refusal(self) -> str:
+        """Returns why this member refuses a configured peer because of its release, or ""."""
+        refusals = self._releases.refusals
+        return next((refusals[peer] for peer, one in self._peers.items() if one.configured and peer in refusals), "")
+
     def addresses_for(self, member: Member) -> list[DialAddress]:
         """Returns the addresses of `member` in the order in which to try them.
 
@@ -311,6 +320,7 @@ class Transport:
                     self.client.open(address, "/raft/hello", handshake) as (_, response),
                 ):
                     check_response(handshake, response)
+                    await self.check_release(response, address)
                     self.received_handshake(response)
                     return response
             except TimeoutError:
@@ -364,6 +374,13 @@ class Transport:
         known = {p.node_id: p.addresses.ip for p in connected if p.addresses.ip}
         moved = {p.node_id: p.addresses.moved_to for p in connected if p.addresses.moved_to}
         return make_handshake(self.local_identity(), peer, kind, known, moved)
+
+    async def check_release(self, response: Handshake, address: DialAddress) -> None:
+        """Raises HandshakeRejected unless the release of the peer at `address` is known to be recent enough."""
+        try:
+            await self._releases.check(response, [address])
+        except BadHandshake as error:
+            raise HandshakeRejected(STATUS[error.verdict], error.verdict, str(error), response) from None
 
     def admit_response(self, response: Handshake) -> None:
         """Raises HandshakeRejected if the response is from a second process that uses the peer's node ID.
@@ -425,8 +442,11 @@ class Transport:
     # --- called by the ASGI application (asgi.TransportEndpoint) ----------------------------------------------------
 
     async def check_handshake(self, handshake: Handshake) -> HandshakeResult:
+        """Raises BadHandshake unless the sender's release is known to be recent enough."""
         if self._closed or self._ticker is None:
             return HandshakeResult.NOT_READY
+        if not self.is_removed(handshake.node_id):  # A removed member learns of its removal, whatever its release is.
+            await self._releases.check(handshake, self._sender_addresses(handshake))
         if self.duplicates.rejects(handshake):
             return HandshakeResult.DUPLICATE
         result = await self._admit(handshake)
@@ -515,6 +535,11 @@ class Transport:
         if peer is not None and peer.addresses.peer_url == member.peer_url:
             return peer.addresses
         return PeerAddresses(member.peer_url, peer.addresses.ip if peer is not None else "")
+
+    def _sender_addresses(self, handshake: Handshake) -> list[DialAddress]:
+        peer = self._peers.get(handshake.node_id)
+        configured = [peer.addresses.peer_url] if peer is not None else []
+        return PeerAddresses(handshake.peer_url, handshake.ip).all(configured)
 
     def _receives_from(self, node_id: NodeId) -> bool:
         link = self._peers[node_id].links.get(StreamKind.DATA)

@@ -82,7 +82,7 @@ class Heartbeat(Message, frozen=True, tag=7):
     `round` numbers the heartbeat, so that the replies can confirm linearizable reads (see reads.py).
 
     `is_spare` means that a quorum works well without the receiver, and `is_starved` that the receiver is idle although
-    it lacks committed entries. Releases up to 0.5.0 neither send nor read them. See safety rule 58 (impaired members).
+    it lacks committed entries. See safety rule 58 (impaired members).
     """
 
     commit: int
@@ -94,19 +94,19 @@ class Heartbeat(Message, frozen=True, tag=7):
 class HeartbeatReply(Message, frozen=True, tag=8):
     """The reply to a Heartbeat.
 
-    `applied` is the index up to which the sender has a state that it can serve, or 0 if it has no such state. Releases
-    up to 0.4.0 neither send nor read this field. See safety rule 13 (unique peer URLs and promotion).
+    `applied` is the index up to which the sender has a state that it can serve, or 0 if it has no such state. See
+    safety rule 13 (unique peer URLs and promotion).
 
-    `is_idle` means that the sender is neither receiving nor writing entries or a snapshot. Releases up to 0.5.0 neither
-    send nor read this field or `is_impaired`. See safety rules 57 (slow members) and 58 (impaired members).
+    `is_idle` means that the sender is neither receiving nor writing entries or a snapshot. For this field and
+    `is_impaired`, see safety rules 57 (slow members) and 58 (impaired members).
 
     `is_watched` asks for a CommitNotice after each commit. A follower that starts to need them says so at once, in a
-    reply with the round 0. `unheard` lists the members to which the sender has no connection. Releases up to 0.6.0
-    neither send nor read these two fields.
+    reply with the round 0. `unheard` lists the members to which the sender has no connection, and is None until
+    the sender has checked its connections.
     """
 
     round: int
-    applied: int | None = None
+    applied: int | None = None  # None in a reply that only reports a later term
     is_idle: bool = False
     is_impaired: bool = False
     is_watched: bool = False
@@ -151,8 +151,8 @@ class ReadIndexReply(Message, frozen=True, tag=13):
 class CommitNotice(Message, frozen=True, tag=25):
     """Tells a follower that the leader has committed the log up to `index`. It needs no reply.
 
-    Releases up to 0.6.0 cannot decode this message, so the leader sends it only to followers that request it with
-    `HeartbeatReply.is_watched`. See safety rule 62 (commit notices).
+    The leader sends it only to followers that request it with `HeartbeatReply.is_watched`. See safety rule 62 (commit
+    notices).
     """
 
     index: int

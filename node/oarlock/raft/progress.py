@@ -56,20 +56,20 @@ class PeerProgress:
     continues_after: tuple[int, int] | None = None
     assumed_next: int = 1  # Probing restarts here until the peer has acknowledged an entry. See `assume_match`.
     probe_stride: int = 1  # How far the next probe steps back after a conflict with an entry on disk.
-    applied: int | None = 0  # The last value of `HeartbeatReply.applied`. It is None for an earlier release.
+    applied: int = 0  # The last value of `HeartbeatReply.applied`.
     apply_target: int | None = None  # The index that a learner must apply before its promotion.
 
     @property
     def has_state(self) -> bool:
-        """Whether the peer has applied its target. An earlier release cannot report this, so it always passes."""
-        return self.applied is None or (self.apply_target is not None and self.applied >= self.apply_target)
+        """Whether the peer has applied its target."""
+        return self.apply_target is not None and self.applied >= self.apply_target
 
     @property
     def is_only_assumed(self) -> bool:
         """Whether the peer has handed the leadership over, and has not shown since that its disk works."""
         return not self.match and self.assumed_next > 1
 
-    def reported(self, applied: int | None, commit: int) -> None:
+    def reported(self, applied: int, commit: int) -> None:
         """Records the applied index in a heartbeat reply.
 
         The first report of a usable state fixes the target at `commit`. Later writes do not move the target, so a

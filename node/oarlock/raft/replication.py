@@ -253,7 +253,7 @@ def on_heartbeat_reply(state: RaftState, message: HeartbeatReply) -> None:
     _note_starvation(state, peer)
     peer.contact_at = state.now
     peer.acked_round = max(peer.acked_round, message.round)
-    peer.reported(message.applied, max(state.commit, state.noop_index))
+    peer.reported(message.applied or 0, max(state.commit, state.noop_index))
     peer.paused = False
     if peer.state is ProgressState.SNAPSHOT:
         snapshots.repeat_offer(state, peer)
@@ -293,6 +293,6 @@ def peer_disconnected(state: RaftState, node: NodeId) -> None:
 
 
 def _restart_probing(peer: PeerProgress) -> None:
-    peer.is_watched = False  # The peer may return with an earlier release, which cannot decode a notice.
+    peer.is_watched = False  # A restarted peer has no watchers, and asks again if it needs notices.
     if peer.state is not ProgressState.PROBE:  # A probe that is in progress keeps its position.
         peer.become_probe()

@@ -46,18 +46,15 @@ def _check_disk(state: RaftState, waited_seconds: float) -> None:
     if not (is_worse or is_hung) or state.transferring != NOBODY:
         return
     is_committing = _is_committing(state)
-    others = _other_voters(state)
-    able = [peer for peer in others if not _is_stuck_too(state, peer, is_committing=is_committing)]
+    able = [peer for peer in _other_voters(state) if not _is_stuck_too(state, peer, is_committing=is_committing)]
     electable = [peer for peer in able if _may_win(state, peer, able)]
     if state.now >= state.handover_after and (successors := [peer for peer in electable if _can_lead(state, peer)]):
         # A failed transfer can depose this leader too. The backoff ends when another member leads.
         state.handover_backoff = min(2 * state.handover_backoff, MAX_BACKOFF)
         state.handover_after = state.now + HANDOVER_PAUSE_TIMEOUTS * state.handover_backoff * timeout
         transfer.begin(state, max(successors, key=lambda peer: peer.match).id, LossCause.DISK_HUNG.value)
-    elif is_hung and electable:
-        lacks_reports = any(peer.unheard is None and in_contact(state, peer.id) for peer in others)
-        if lacks_reports or not is_committing:
-            become_follower(state, state.term, NOBODY, LossCause.DISK_HUNG)
+    elif is_hung and electable and not is_committing:
+        become_follower(state, state.term, NOBODY, LossCause.DISK_HUNG)
 
 
 def _other_voters(state: RaftState) -> list[PeerProgress]:

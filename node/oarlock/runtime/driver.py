@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import replace
 from functools import partial
 from typing import cast
 
@@ -60,6 +59,7 @@ from oarlock.runtime.host.wal_thread import Durable, Submission
 from oarlock.runtime.leadership_reporter import LeadershipReporter
 from oarlock.runtime.local_data import DataCallbacks, LocalData
 from oarlock.runtime.metrics import Counters
+from oarlock.runtime.replica.cluster_version import MemberVersions
 from oarlock.runtime.replica.pause_recovery import shortest_pause_seconds
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter, Waiter
@@ -75,12 +75,6 @@ from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.frame import Frame
 from oarlock.storage.stored_entries import part_in_memory
-
-NOT_DETERMINISTIC = (
-    "The usual cause is a command that depends on a clock, `random`, a file, a global variable or the iteration order"
-    " of a set. Use the deterministic values in self.context instead"
-)
-
 
 _REPLY_TYPES = frozenset({AppendReply, HeartbeatReply})
 _URGENT_TYPES = _REPLY_TYPES | {Append, Heartbeat, CommitNotice}
@@ -160,11 +154,11 @@ class Driver:
         self._leader_requests = LeaderRequests(
             context, replica, lambda: self.state.environment, partial(self.submit, grows=False)
         )
-        self._configure_replica()
         self.execution: ExecutionCoordinator | None = None
         if machine.executes_since:
             thread, new_executor = user_threads.commands(loop, self.wake), cast(ExecutingMachine, machine).executor
             self.execution = ExecutionCoordinator(context, replica, self.state, thread, new_executor)
+        self._configure_replica()
         self.data.start(recovered)
         self.wake()
 
@@ -276,13 +270,8 @@ class Driver:
         self.wake()
 
     def note_version(self, peer: Handshake) -> None:
-        self.replica.note_version(
-            peer.node_id,
-            peer.version,
-            peer.class_version,
-            holds=peer.holds_version,
-            holds_class=peer.holds_class_version,
-        )
+        versions = MemberVersions(peer.version, peer.class_version, peer.holds_version, peer.holds_class_version)
+        self.replica.note_version(peer.node_id, versions)
         self.wake()
 
     def note_running(self, now: float) -> None:
@@ -609,12 +598,12 @@ class Driver:
 
     def _configure_replica(self) -> None:
         replica, settings, machine = self.replica, self.context.settings, self.context.machine
-        replica.supported_version, replica.class_version = machine.version, machine.class_version
-        replica.holds_version = settings.hold_cluster_version
-        replica.holds_class_version = settings.hold_class_version
-        replica.executes_since = machine.executes_since
-        replica.writes.may_conflict = bool(replica.executes_since)
-        replica.declaration = machine.declaration
+        replica.version.own = MemberVersions(
+            machine.version, machine.class_version, settings.hold_cluster_version, settings.hold_class_version
+        )
+        if self.execution is not None:
+            replica.version.obstacle = self.execution.old_states.obstacle
+        replica.writes.may_conflict = self.execution is not None
         replica.reject_leader_request = self._leader_requests.reject
         replica.reports.states_alike = self.context.directory.identity.states_alike
         self._note_versions(replica)
@@ -633,9 +622,8 @@ class Driver:
             self._callbacks.access()
 
     def _note_versions(self, replica: Replica) -> None:
-        replica.cluster_version = self.state.environment.cluster_version
-        replica.active_class_version = self.state.environment.class_version
-        replica.writes.executes = 0 < replica.executes_since <= replica.cluster_version
+        replica.set_cluster_version(self.state.environment.cluster_version)
+        replica.writes.executes = self.execution is not None and not replica.writes.awaits_version
 
     def _halt_on_error(self, error: BaseException) -> None:
         """Halts the driver after an error.
@@ -649,14 +637,7 @@ class Driver:
             self.state.integrity.stall(error, is_unusable=True)
         elif isinstance(error, (InvariantViolated, Corrupt, StateDiverged, *OUTDATED)):
             self.halt(has_failed=True)
-            disabled = disabled_by(error)
-            if (
-                isinstance(error, StateDiverged)
-                and self.context.machine.class_version
-                and not self.replica.writes.executes
-            ):
-                disabled = replace(disabled, why=f"{disabled.why}. {NOT_DETERMINISTIC}")
-            self._callbacks.disabled(disabled)
+            self._callbacks.disabled(disabled_by(error))
         else:
             log.error("member_failed", exc_info=error)
             self.halt(has_failed=True)

@@ -13,6 +13,7 @@ from typing import ClassVar, Literal, Self
 
 from oarlock.cluster.error_codes import Variant
 from oarlock.cluster.remedies import CORRUPT_MEMBER
+from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.machine.errors import CannotApply, NewerState, UnknownEntry
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.storage.errors import SPACE_ERRNOS, NewerFormat
@@ -132,6 +133,14 @@ def disabled_by(error: Exception) -> Disabled:
 
 def no_leader(why: str = "no leader is known, and an election may be in progress; try again shortly") -> RequestError:
     return RequestError("no_leader", why, retry_after_seconds=1.0)
+
+
+def version_not_active() -> RequestError:
+    why = (
+        f"the cluster accepts no write until cluster version {OLDEST_SERVED_VERSION} is active; try again shortly, and"
+        " if this persists, see the leader's reason in `oarlock member status`"
+    )
+    return RequestError("version_not_in_force", why, retry_after_seconds=1.0)
 
 
 def clock_ahead(leader: NodeId) -> RequestError:

@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 
 from oarlock.base.event_logging import log
 from oarlock.machine.command import MEMBER, Result
-from oarlock.machine.errors import ReaderUnavailable
 from oarlock.machine.interruption import interruptible
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, NodeId
@@ -27,13 +26,14 @@ from oarlock.runtime.load_history import LoadHistory, read_counters
 from oarlock.runtime.local_data import LocalData
 from oarlock.runtime.replica.state_hash_comparison import DivergenceFinding
 from oarlock.runtime.settings import MIN_HISTORY_SECONDS
-from oarlock.runtime.sharing.scheduler import REBUILDING, STEP_SECONDS, SWEEPING
+from oarlock.runtime.sharing.scheduler import STEP_SECONDS, SWEEPING
 from oarlock.runtime.snapshots.schedule import LogBytes
 from oarlock.runtime.state.disk_space import ballast_fits, is_low, state_budget
 from oarlock.runtime.state.disk_usage import DiskUsage
 from oarlock.runtime.state.space_reserve import reserve_space
-from oarlock.runtime.status import state_of, why_version_waits
+from oarlock.runtime.status import state_of
 from oarlock.storage.wal import Wal
+from oarlock.version import __version__
 
 # A new leader needs a few seconds to compare the members' state hashes. A delayed cluster version is therefore reported
 # only after this many housekeeping rounds.
@@ -48,12 +48,9 @@ class ReportedProblems:
 
     divergence: frozenset[tuple[NodeId, bool]] = frozenset()  # (node ID, whether its state is known to be wrong)
     failures: dict[str, str] = field(default_factory=dict)  # the errors of the last round, by task
-    failed_migration: int = 0  # the version of a user-defined state machine whose trial migration failed
     has_limited_history: bool = False  # True after `history_limited` has been logged, until the limit ends.
     has_retired_calls: bool = False  # True once this process has logged `old_calls_retired`.
-    # This counts the consecutive housekeeping rounds in which the state hash comparison has delayed the next cluster
-    # version.
-    delayed_rounds: int = 0
+    delayed_rounds: int = 0  # the consecutive housekeeping rounds in which the next cluster version was delayed
 
 
 class Housekeeping:
@@ -110,6 +107,7 @@ class Housekeeping:
             await attempt("maintain the state machine", self._maintain_machine(driver))
             await attempt("schedule a defragmentation", self._schedule_defragmentation(driver))
             await attempt("save the authentication state", self._save_auth_switch())
+            await attempt("record the release", self._save_release(driver))
             self._parts.identity_writer.save_known_cluster(self._parts.bootstrap_guard.known_cluster)
             if not self._lifecycle.participation.removed:
                 self._parts.identity_writer.save_states_alike(driver.replica.reports.states_alike)
@@ -146,6 +144,12 @@ class Housekeeping:
         """
         if self._lifecycle.auth.switched_at > self._parts.directory.identity.access_at:
             await self._parts.identity_writer.update(access_at=self._lifecycle.auth.switched_at)
+
+    async def _save_release(self, driver: Driver) -> None:
+        """Records that the upgrade has reached this directory, which ends the check in `startup/upgrade_check.py`."""
+        is_serving = driver.core.leader and not driver.replica.writes.awaits_version
+        if is_serving and self._parts.directory.identity.release != __version__:
+            await self._parts.identity_writer.update(release=__version__)
 
     async def _measure_disk(self) -> None:
         self._parts.identity_writer.save_divergence(self._lifecycle.participation.disabled)
@@ -186,9 +190,8 @@ class Housekeeping:
         driver.data.scrubber.tick()
         if driver.state.integrity.is_out_of_service:
             return
-        driver.data.divergence.offer()
+        driver.data.divergence.offer(_peers_to_replace(driver))
         self._propose_housekeeping(driver)
-        await _dry_run_migration(self.reported, driver)
         retry_until = driver.now() + SWEEP_RETRY_SECONDS
         while True:
             await driver.state.checkpoints.pace()
@@ -259,6 +262,13 @@ class Housekeeping:
                 self.command_result = result
 
 
+def _peers_to_replace(driver: Driver) -> list[NodeId]:
+    """Returns the members that must copy this leader's state, because the user has deployed a new class version."""
+    if driver.execution is None:
+        return []
+    return driver.execution.old_states.peers_to_replace() or driver.replica.reports.peers_with_other_origin
+
+
 def _next_snapshot_bytes(driver: Driver) -> int:
     """Returns the space that the member needs in order to truncate its log."""
     return driver.environment.page_usage().copy if driver.data.snapshots.retains else 0
@@ -289,33 +299,6 @@ async def _snapshot_and_compact(disk: DiskUsage, driver: Driver) -> None:
 
     disk.wal_bytes, log_bytes = driver.data.log_tail.writer.inspect(measure)
     driver.data.snapshots.run_schedule(log_bytes, disk.free_bytes, accepts_puts=not driver.replica.reports.low_on_space)
-
-
-async def _dry_run_migration(reported: ReportedProblems, driver: Driver) -> None:
-    """Runs a trial migration to a new state machine version, before that version is proposed.
-
-    If the migration fails, the entry that activates the version must never be written to the log. If that entry were in
-    the log, the migration would fail on every member that applies it. After the user fixed the code, the migration
-    would succeed on any member that replays the entry. The members would then have different states.
-    """
-    replica, version = driver.replica, driver.replica.pending_class_version
-    if not version or not replica.legacy_migration or not replica.active_class_version:
-        return
-    if version in (replica.dry_run_class_version, reported.failed_migration):
-        return
-    environment = driver.environment
-    try:
-        with environment.reader() as trees:
-            for _ in driver.context.machine.dry_run_migration(trees, driver.core.next_time_ms):
-                await driver.context.scheduler.turn(REBUILDING)
-    except ReaderUnavailable:
-        pass  # The next round tries again.
-    except Exception as error:
-        if driver.environment is environment and not driver.halted and not isinstance(error, DamagedState):
-            reported.failed_migration = version
-            log.error("migration_failed", version=version, exc_info=error, effect="the previous version stays active")
-    else:
-        replica.dry_run_class_version = version
 
 
 def _update_space_flags(driver: Driver, disk_bytes: int, address_bytes: int) -> None:
@@ -384,13 +367,12 @@ def _report_divergence(reported: ReportedProblems, driver: Driver) -> None:
 
 
 def _report_upgrade(reported: ReportedProblems, driver: Driver) -> None:
-    """Logs the progress of the upgrade to cluster version 3. In that version, only the leader executes commands.
+    """Logs the progress of an upgrade. If the next cluster version is delayed, the leader logs the reason.
 
-    If the activation of that version is delayed, the leader logs the reason. Each member logs `old_calls_retired` once
-    all its snapshots are newer than the activation. From then on, a restart never makes the member re-execute a command
-    that was logged before the activation.
+    Each member logs `old_calls_retired` once all its snapshots are newer than the activation of cluster version 3. From
+    then on, a restart never makes the member re-execute a command that was logged before that activation.
     """
-    why = why_version_waits(driver)
+    why = driver.replica.version.explain_wait()
     reported.delayed_rounds = reported.delayed_rounds + 1 if why else 0
     if reported.delayed_rounds == DELAYED_ROUNDS:
         log.warning("cluster_version_delayed", why=why)

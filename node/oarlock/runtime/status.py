@@ -8,12 +8,12 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from oarlock.cluster.remedies import CORRUPT_MEMBER, DISK_IS_FULL
+from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.peers.incoming import PeerError
 from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import NodeId, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.driver import Driver
-from oarlock.runtime.errors import DamagedState
 from oarlock.runtime.health.impairment import REASONS
 from oarlock.runtime.lifecycle.owner import Lifecycle
 from oarlock.runtime.lifecycle.participation import LAG_ENTRIES, Participation, State
@@ -125,6 +125,7 @@ def status_of(lifecycle: Lifecycle) -> NodeStatus:
     active_core = driver.core if driver is not None and not driver.halted else None
     environment = driver.environment if driver is not None else None
     snapshots = driver.data.snapshots if driver is not None else None
+    classes = driver.execution.class_versions if driver is not None and driver.execution is not None else None
     return NodeStatus(
         state=state,
         reason=reason,
@@ -191,32 +192,16 @@ def status_of(lifecycle: Lifecycle) -> NodeStatus:
         unknown_variables=dict(parts.settings.unknown_variables),
         memory_limit_bytes=parts.settings.memory_limit_bytes,
         duplicates=lifecycle.transport.duplicates.recent if lifecycle.participation.copied_from is None else (),
-        held_cluster_version=parts.machine.version if driver is not None and driver.replica.version_holders else 0,
+        held_cluster_version=parts.machine.version if driver is not None and driver.replica.version.holders else 0,
         member_class_version=parts.machine.class_version,
-        held_class_version=parts.machine.class_version if driver and driver.replica.class_version_holders else 0,
-        restricted_tables=_restricted_tables(driver),
+        held_class_version=parts.machine.class_version if classes is not None and classes.holders else 0,
+        restricted_tables=classes.restricted_tables() if classes is not None else (),
         failing_periodic_commands=parts.machine.failing_periodic_commands(environment.applied.time_ms)
         if environment is not None
         else (),
-        pending_class_version=driver.replica.pending_class_version if driver is not None else 0,
-        class_version_failure=(parts.machine.activation_failure or None)
-        if environment is not None and environment.class_version < parts.machine.class_version
-        else None,
+        pending_class_version=classes.pending if classes is not None else 0,
+        class_version_failure=(classes.failure or None) if classes is not None else None,
     )
-
-
-def _restricted_tables(driver: Driver | None) -> tuple[str, ...]:
-    if (
-        driver is None
-        or driver.halted
-        or not 0 < driver.environment.class_version < driver.context.machine.class_version
-    ):
-        return ()
-    try:
-        with driver.environment.reader() as trees:
-            return driver.context.machine.restricted_tables(trees)
-    except DamagedState:  # The status must stay available, because it reports the damage.
-        return ()
 
 
 def _latest_configuration(core: Core | None, summary: LogSummary | None) -> tuple[PlacedConfiguration | None, bool]:
@@ -296,49 +281,24 @@ def _state_without_impairment(lifecycle: Lifecycle) -> tuple[State, str]:
     if core.role is not Role.LEADER:
         age = contact_age(lifecycle, parts.host.monotonic())
         if age is None or age > 2 * parts.settings.election_timeout_seconds:
-            return "Isolated", "no contact with a leader for two election timeouts"
+            return (
+                "Isolated",
+                lifecycle.transport.release_refusal() or "no contact with a leader for two election timeouts",
+            )
         if core.known_commit is None:
             return "Lagging", "the leader has not reported its commit index yet"
     known_commit = max(core.commit_index, core.known_commit or 0)
     if known_commit - applied > LAG_ENTRIES:
         return "Lagging", f"{known_commit - applied} committed entries are not applied yet"
-    waits = filter(None, (why_version_waits(driver), _why_class_version_waits(driver)))
-    return "Participating", driver.state.integrity.explanation or "; ".join(waits)
+    return "Participating", driver.state.integrity.explanation or _explain_version_waits(driver)
 
 
-def _why_class_version_waits(driver: Driver) -> str:
-    if driver.core.role is not Role.LEADER or not (holders := driver.replica.class_version_holders):
-        return ""
-    return (
-        f"class version {driver.replica.class_version} is held back by {', '.join(holders)}; to activate it, remove"
-        " --hold-class-version or spec.holdClassVersion"
-    )
-
-
-def why_version_waits(driver: Driver) -> str:
-    """Returns the reason why the leader does not raise the cluster version, other than a member's older release.
-
-    Either a member holds the version, or the leader does not know yet that all members have the same state, which
-    cluster version 3 requires. Returns "" if this member is not a leader that is waiting for one of these reasons.
-    """
-    replica = driver.replica
-    if driver.core.role is Role.LEADER and (holders := replica.version_holders):
-        return (
-            f"cluster version {replica.supported_version} is held back by {', '.join(holders)}; to finish the upgrade,"
-            " remove --hold-cluster-version or spec.holdClusterVersion"
-        )
-    if driver.core.role is not Role.LEADER or not replica.unmatched:
-        return ""
-    waiting = f"cluster version {replica.executes_since} is not active, because"
-    if differing := [member for member in replica.unmatched if member in replica.reports.finding.differing]:
-        return (
-            f"{waiting} the state of {', '.join(differing)} differs from the leader's; replace those members, or"
-            " increase the `version` of the state machine class to make them copy the leader's state"
-        )
-    return (
-        f"{waiting} the state of {', '.join(replica.unmatched)} has not been compared with the leader's; if this"
-        " persists, start or replace those members"
-    )
+def _explain_version_waits(driver: Driver) -> str:
+    version = driver.replica.version
+    reasons = [version.explain_wait(), driver.execution.class_versions.explain_wait() if driver.execution else ""]
+    if 0 < version.active < OLDEST_SERVED_VERSION and not any(reasons):
+        return f"this member accepts no write until its leader has activated cluster version {OLDEST_SERVED_VERSION}"
+    return "; ".join(filter(None, reasons))
 
 
 def is_ready(lifecycle: Lifecycle) -> bool:

@@ -11,7 +11,6 @@ from hashlib import blake2b
 from time import perf_counter
 from typing import Any, Protocol, TypeVar
 
-from oarlock.cluster.versions import LARGE_REQUESTS_SINCE, TRANSACTIONS_SINCE
 from oarlock.kv.commands import Fenced, encode
 from oarlock.kv.leases.lessor import LeaseRequest, encode_lease_request
 from oarlock.machine import Result, Status
@@ -22,7 +21,7 @@ from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.auth import ANONYMOUS, Caller, current_caller, with_current_permissions
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded, Deadlines
-from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError
+from oarlock.service.errors import ServiceError
 from oarlock.service.types import LINEARIZABLE, Freshness, Prepared, PreparedKeepalive, PreparedRead, PreparedWrite
 
 T = TypeVar("T")
@@ -123,8 +122,6 @@ class Consensus:
         self, context: RequestContext, payload: bytes, *, grows: bool, identity: bytes | None = None
     ) -> asyncio.Future[Result]:
         """Does the first half of `propose`. Pass the future to `result_of`."""
-        if context.fence is not None:
-            check_version(self.node)
         payload = fenced(context, payload)
         key, digest = idempotency_of(context, payload if identity is None else fenced(context, identity))
         return self.node.propose(payload, key, digest, grows=grows, by=context.caller.number, usage=context.usage)
@@ -238,26 +235,6 @@ class Consensus:
         for applied, (revision, needs_leader) in self._awaited_revisions.items():
             if (revision <= applied_revision or (needs_leader and is_cut_off)) and not applied.done():
                 applied.set_result(None)
-
-
-def check_version(node: Node) -> None:
-    """Raises an error unless cluster version 2 is active. That version adds leases, locks and tokens.
-
-    See safety rule 34 (mixed versions).
-    """
-    if node.environment.cluster_version < TRANSACTIONS_SINCE:
-        message = "every member must run version 0.2 first; upgrade the remaining members, and then retry"
-        raise ServiceError("version_not_in_force", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
-
-
-def check_large_request(node: Node) -> None:
-    """Raises an error unless every member can receive and apply a request that exceeds the default limits."""
-    if node.environment.cluster_version < LARGE_REQUESTS_SINCE:
-        message = (
-            f"a request above the default limits needs cluster version {LARGE_REQUESTS_SINCE}; upgrade the remaining"
-            " members, remove --hold-cluster-version, and then retry"
-        )
-        raise ServiceError("version_not_in_force", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
 
 
 def fenced(context: RequestContext, payload: bytes) -> bytes:

@@ -86,8 +86,7 @@ class RevisionInFuture(ServiceError):
 class IdempotencyKeyExpired(ServiceError):
     """The request's idempotency key is so old that the cluster cannot tell whether it has already applied the request.
 
-    `age_seconds` is the key's age by the leader's clock. It is 0 if the leader runs an older release that does not
-    report the age.
+    `age_seconds` is the key's age by the leader's clock.
     """
 
     def __init__(self, age_seconds: int) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final
 
 from oarlock.base.system import usable_cores
-from oarlock.cluster.versions import USERS_SINCE
 from oarlock.machine.auth.tokens import NO_SECRET, AuthState, digest_of
 from oarlock.machine.auth.user_commands import (
     DisableAuth,
@@ -23,7 +22,7 @@ from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.auth import ANONYMOUS, audit
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
-from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError, check_ok
+from oarlock.service.errors import ServiceError, check_ok
 from oarlock.service.long_operations import WaitForDisconnect, share_loop
 from oarlock.service.passwords import Passwords, hashing_threads
 from oarlock.service.types import LINEARIZABLE
@@ -54,12 +53,12 @@ class Users:
         return state
 
     async def hash_password(self, context: RequestContext, password: str, disconnect: WaitForDisconnect) -> bytes:
-        await self._check_may_change(context)
+        await self.read(context)
         return await self._passwords.hash(password.encode(), context.usage, disconnect)
 
     async def change(self, context: RequestContext, change: UserChange) -> None:
         """Commits a change, and waits until this member has applied it."""
-        await self._check_may_change(context)
+        await self.read(context)
         node, caller = self._node, context.caller
         if isinstance(change, DisableAuth) and not node.settings.allow_auth_setup:
             raise SetupNotAllowed("clients may not disable authentication", "disable")
@@ -90,15 +89,6 @@ class Users:
             registration = RegisterSession(name, current.password_hash, digest_of(token.encode()))
             await self._commit(registration, MEMBER, context.usage)
         return token
-
-    async def _check_may_change(self, context: RequestContext) -> None:
-        await self.read(context)
-        if self._node.environment.cluster_version < USERS_SINCE:
-            message = (
-                f"users and roles require cluster version {USERS_SINCE}; upgrade every member, and do not hold the"
-                " cluster version"
-            )
-            raise ServiceError("version_not_in_force", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
 
     async def _commit(self, change: UserCommand, by: int, usage: RequestUsage) -> None:
         command = Command(encode_user_command(change), by=by, of_access=True)

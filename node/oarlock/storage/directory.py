@@ -39,6 +39,7 @@ from oarlock.storage.identity import (
 )
 from oarlock.storage.quarantine import Quarantine, QuarantineCause, QuarantineReason
 from oarlock.storage.repair_record import RepairRecord, read_repair_record, write_repair_record
+from oarlock.version import __version__
 
 _DATA = ("wal", "snapshots", "state")
 _PREPARED = ("wal", "snapshots")
@@ -110,6 +111,18 @@ class DataDirectory:
             files.close(lock)
             raise
         return cls(path, files, lock, identity, repair, stopped_cleanly, new_incarnation)
+
+    @classmethod
+    def peek(cls, path: Path, files: FileSystem) -> DataDirectory | None:
+        """Returns the directory for reading only, without locking or changing it. Raises OSError.
+
+        Returns None if it has no readable identity file, which `open` then creates or reports.
+        """
+        try:
+            identity = decode_identity(read_file(files, path / "identity"))
+        except (FileNotFoundError, StorageError):
+            return None
+        return cls(path, files, -1, identity, RepairRecord(identity.node_id), False, random_incarnation)
 
     @property
     def wal(self) -> Path:
@@ -219,6 +232,7 @@ class DataDirectory:
             volume_uid=old.volume_uid,
             reset_requests=(*old.reset_requests, *record)[-_RESETS_KEPT:],
             pending_quarantine=target.name,
+            release=__version__,
         )
         self._switch_identity(new_identity)
         return target
@@ -278,6 +292,7 @@ class DataDirectory:
                 succession=SuccessionRecord(request_id, old.node_id, old.cluster_id or "", target.name),
                 pending_quarantine=target.name,
                 pending_successor=True,
+                release=__version__,
             )
             self._switch_identity(new_identity)
 
@@ -362,7 +377,7 @@ def _load_or_create(path: Path, name: str, files: FileSystem, new_incarnation: C
             raise Corrupt(
                 f"{path} contains {', '.join(orphans)} but no identity file, so the owner of the data is unknown"
             )
-        identity = Identity(name=name, node_id=f"{name}-{new_incarnation()}")
+        identity = Identity(name=name, node_id=f"{name}-{new_incarnation()}", release=__version__)
         replace_file(files, file, encode_identity(identity))
         return identity
     identity = decode_identity(read_file(files, file))

@@ -117,6 +117,9 @@ class Identity(Struct, frozen=True, kw_only=True):
     # field and may drop it.
     scope: str | None = None
     known_cluster: KnownCluster | None = None  # Only an Idle member has it. Earlier releases ignore it and may drop it.
+    # The release that created this directory or last served from it (safety rule 34, mixed versions). Releases up to
+    # 0.7 ignore this field and may drop it.
+    release: str = ""
 
     @property
     def incarnation(self) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 from oarlock.cluster.versions import EXECUTES_SINCE, LATEST_VERSION
 from oarlock.machine.interface import ContentSummary, MaintenanceLimits, StateSummary, Trees
@@ -12,14 +12,10 @@ from oarlock.typed.apply_session import TypedSession
 from oarlock.typed.command_context import Context
 from oarlock.typed.definition import Machine
 from oarlock.typed.execution.executor import TypedExecutor
-from oarlock.typed.legacy.context import LegacyContext
-from oarlock.typed.legacy.migration import run_migration
-from oarlock.typed.log_entries import VersionEntry, encode
 from oarlock.typed.rows.buffer import Rows
 from oarlock.typed.rows.source import RowSource
 from oarlock.typed.rows.stored import StoredRows
 from oarlock.typed.runtime_state import KEPT_RESULT_BYTES, RuntimeState
-from oarlock.typed.user_errors import contained_exits
 from oarlock.typed.versions.active_version import ActiveVersion
 from oarlock.typed.versions.compatibility import check_version, function_digests
 
@@ -65,14 +61,6 @@ class TypedMachine:
         """The `version` of this member's class, which may be higher than the version that is active in the cluster."""
         return self.cls.version
 
-    def declaration(self, version: int) -> bytes:
-        """Returns the payload of the log entry that activates a class version.
-
-        If this member's class has that version number, the payload also contains the schema of the class. This method
-        is used only before cluster version 3.
-        """
-        return encode(VersionEntry(version, self.cls._legacy_schema() if version == self.cls.version else {}))
-
     def leader_state(self) -> None:
         """Returns None, because a custom state machine has no `LeaderState`, which holds data such as lease timers."""
 
@@ -90,24 +78,6 @@ class TypedMachine:
         """Returns the tables on which this member, as the leader, may reject writes until its class is active."""
         active = self.active_version(trees)
         return active.restricted_tables if active.is_older else ()
-
-    def dry_run_migration(self, trees: Trees, time_ms: int) -> Iterator[None]:
-        """Tests the migration to `class_version` without writing its changes. It is used only before cluster version 3.
-
-        This generator yields at each `yield` in the user's `migrate`, and raises an `Exception` if `migrate` fails.
-        """
-        current = metadata.read_metadata(trees)
-
-        def state() -> Machine:
-            context = LegacyContext(current.commands + 1, time_ms / 1000, 0.0, self.cls.version, str(current.commands))
-            return self.cls._at(Rows(StoredRows(trees), writable=True, legacy=True), context)
-
-        steps = run_migration(state, current.version, self.cls.version)
-        while True:
-            with contained_exits:
-                if next(steps) is not None:
-                    return
-            yield
 
     def begin(self, trees: Trees) -> TypedSession:
         """Returns a session that applies commands in the write transaction `trees`."""
@@ -171,9 +141,3 @@ class TypedMachine:
             return self.cls._at(rows, context, active.index_buffer(rows))
 
         return create
-
-    # Released versions have these names. A member calls only the new names.
-    keeper = leader_state
-    rehearse = dry_run_migration
-    survey = verify_content
-    renew = prepare_restore

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from hashlib import blake2b
 from typing import Any
 
 from oarlock.cluster.remedies import IDEMPOTENCY_FULL
-from oarlock.codec import InvalidArguments
 from oarlock.errors import Error, MachineError, NotYet, Rejected
 from oarlock.machine.command import Result, Status
 from oarlock.typed import calls
@@ -41,28 +39,12 @@ def bound_arguments(call: Call, arguments: tuple[Any, ...], named: Mapping[str, 
 
 
 def submitted_call(call: Call, arguments: dict[str, Any] | bytes, *, keyed: bool, wait: Wait | None = None) -> bytes:
-    """Encodes a call for the leader to execute, from cluster version 3 on. `arguments` may be encoded already.
+    """Encodes a call for the leader to execute. `arguments` may be encoded already.
 
     Raises InvalidArguments if an argument cannot be encoded.
     """
     data = arguments if isinstance(arguments, bytes) else call.signature.encode(arguments)
     return encode(SubmittedCall(call.name, data, keyed, wait))
-
-
-def encode_legacy_call(call: Call, arguments: dict[str, Any], *, keyed: bool) -> bytes:
-    """Encodes a call in the log format of cluster versions 1 and 2.
-
-    Raises InvalidArguments if an argument cannot be encoded.
-    """
-    signature = call.signature
-    if signature.legacy is not None:
-        return encode(CommandEntry(call.name, signature.canonical(arguments), keyed))
-    data = signature.encode(arguments)
-    # Members that run an older class need the encoding of release 0.2.0, if it can represent the arguments.
-    with suppress(InvalidArguments):
-        if signature.decode(old := signature.canonical(arguments)).items() <= arguments.items():
-            data = old
-    return encode(CommandEntry(call.name, data, keyed))
 
 
 def fingerprint_of(call: Call, arguments: dict[str, Any]) -> bytes:

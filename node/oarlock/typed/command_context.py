@@ -26,7 +26,6 @@ class Context:
     """
 
     __slots__ = (
-        "_cluster_version",
         "_index",
         "_random",
         "_scheduler",
@@ -38,11 +37,9 @@ class Context:
         "version",
     )
 
-    def __init__(
-        self, index: int, time: float, wall_time: float, version: int, seed: str, cluster_version: int = 0
-    ) -> None:
+    def __init__(self, index: int, time: float, wall_time: float, version: int, seed: str) -> None:
         self._index, self._time, self._wall_time, self.version = index, time, wall_time, version
-        self._seed, self._cluster_version = seed, cluster_version
+        self._seed = seed
         self._random: random.Random | None = None
         self._scheduler: Scheduler | None = None
         self._was_timed = False  # whether the result may change although no row changes

@@ -18,11 +18,10 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.base.delays import Delay, delay_seconds, to_milliseconds
-from oarlock.cluster.versions import FAILED_TIMERS_SINCE
 from oarlock.errors import Rejected
 from oarlock.typed.calls import call_of
 from oarlock.typed.command_context import Context
-from oarlock.typed.errors import CannotStore, VersionNotActive
+from oarlock.typed.errors import CannotStore
 from oarlock.typed.keys import key_codec
 from oarlock.typed.rows.buffer import ABSENT, RAW, Rows
 from oarlock.typed.rows.source import FAILED_TIMERS, Changes, table_of
@@ -136,20 +135,12 @@ def insertion(row: bytes, data: bytes, timer: Timer) -> Changes:
     return [(row, None, data), (timer.key_row, None, row)] if timer.key_row else [(row, None, data)]
 
 
-def check_cluster_version(version: int, feature: str) -> None:
-    if version < FAILED_TIMERS_SINCE:
-        raise VersionNotActive(
-            f"{feature} need cluster version {FAILED_TIMERS_SINCE}; upgrade Oarlock on every member, and do not hold"
-            " the cluster version"
-        )
-
-
 class TimerBuffer:
     """Starts and cancels the timers of one command or migration. It implements `command_context.Scheduler`."""
 
     def __init__(self, rows: Rows, form: ActiveForm, context: Context) -> None:
         self._rows, self._form, self._index, self._time_ms = rows, form, context.index, round(context._time * 1000)
-        self._wall_time, self._cluster_version = context._wall_time, context._cluster_version
+        self._wall_time = context._wall_time
         self._count = 0
 
     def schedule(
@@ -163,7 +154,6 @@ class TimerBuffer:
         call = call_of(cls._commands, command, f"a @command of {cls.__name__}")
         backoff = None
         if isinstance(retry := named.get("retry"), Retry):  # Any other value is an argument of the command.
-            check_cluster_version(self._cluster_version, "timers with retries")
             backoff, named = retry._backoff, {name: value for name, value in named.items() if name != "retry"}
         encoded = self._form.arguments(call, call.signature.bind(arguments, named))
         if key is not None:

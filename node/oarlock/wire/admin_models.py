@@ -335,8 +335,8 @@ class PeerModel(_Response):
     progress: str  # probe | replicate | snapshot
     diverged: bool = False  # Whether the peer's state differs from the leader's after applying the same log.
     impaired: bool = False  # Whether the peer reports an impairment.
-    # The time since this leadership or the peer's membership began, whichever is later. None up to release 0.6.0.
-    tracked_seconds: float | None = None
+    # The time since this leadership or the peer's membership began, whichever is later.
+    tracked_seconds: float = 0.0
 
 
 class PeerErrorModel(_Response):

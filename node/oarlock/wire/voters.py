@@ -110,7 +110,7 @@ def _assess(
     node_id: str, status: StatusResponse | None, leader_id: str | None, leader: StatusResponse | None, limit: float
 ) -> Assessment:
     peer = leader.peers.get(node_id) if leader is not None and node_id != leader_id else None
-    silent = 0.0 if leader is None or node_id == leader_id else _count_silent_seconds(leader, peer)
+    silent = 0.0 if leader is None or node_id == leader_id else _count_silent_seconds(peer)
     is_heard = peer is not None and peer.contact_age_seconds is not None and silent <= limit
     if status is None and not is_heard:
         return Assessment(Standing.SILENT, "it does not respond", silent)
@@ -140,17 +140,11 @@ def _assess(
     return Assessment(Standing.WORKING, silent_seconds=silent)
 
 
-def _count_silent_seconds(leader: StatusResponse, peer: PeerModel | None) -> float:
-    """If the leader has never heard the peer, the silence counts from the start of the leadership or the membership.
-
-    Releases up to 0.6.0 do not report that time, so the loss of the previous leader is used instead.
-    """
-    if peer is not None and peer.contact_age_seconds is not None:
-        return peer.contact_age_seconds
-    if peer is not None and peer.tracked_seconds is not None:
-        return peer.tracked_seconds
-    loss = leader.activity.leader_loss if leader.activity is not None else None
-    return math.inf if loss is None else loss.age_seconds
+def _count_silent_seconds(peer: PeerModel | None) -> float:
+    """If the leader has never heard the peer, the silence counts from the start of the leadership or the membership."""
+    if peer is None:
+        return math.inf
+    return peer.tracked_seconds if peer.contact_age_seconds is None else peer.contact_age_seconds
 
 
 def choose_successor(leader: StatusResponse, contact_seconds: float, among: Container[str] | None = None) -> str | None:

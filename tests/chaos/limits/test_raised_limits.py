@@ -16,10 +16,8 @@ from tests.chaos.limits.limited_cluster import MIB, limited_cluster
 from tests.chaos.limits.steady_load import kill_leader_during
 from tests.support.process_cluster import OARLOCK, MemberProcess, cluster
 from tests.support.raw_http2 import connect, message
-from tests.support.waiting import async_wait_until
 
 from oarlock.api.rpc import Code
-from oarlock.cluster.versions import LARGE_REQUESTS_SINCE, RANGES_SINCE
 from oarlock.etcd_messages import etcdserverpb as pb
 
 OPERATIONS = 16_384
@@ -90,33 +88,6 @@ async def test_members_with_default_limits_replicate_what_a_follower_admits(tmp_
             hashes.add((await http.post(f"{member.client_url}/v3/maintenance/hashkv")).json()["hash"])
         assert (await http.get(f"{absent.client_url}/v1/kv/grpc/{OPERATIONS - 1}")).content == VALUE[:640]
         assert (len(hashes), members.complaints()) == (1, [])
-
-
-@pytest.mark.long
-async def test_large_requests_wait_for_the_cluster_version(tmp_path: Path) -> None:
-    async with cluster(tmp_path, "a", options=(*RAISED, "--hold-cluster-version")) as members:
-        member, value = members.members["a"], bytes(2 * MIB)
-        requests = [
-            ("PUT", "/v1/kv/k", value),
-            ("POST", "/v1/txn", json.dumps(v1_txn(129))),
-            ("POST", "/v3/kv/put", json.dumps({"key": "aw==", "value": text(value)})),
-            ("POST", "/v3/kv/txn", json.dumps({"success": [{"request_put": {"key": "aw==", "value": text(value)}}]})),
-        ]
-        assert (await members.status("a"))["cluster_version"] == RANGES_SINCE
-        for method, path, body in requests:
-            response = await members.http.request(method, member.client_url + path, content=body)
-            assert (response.status_code, "needs cluster version 5" in response.text) == (503, True), path
-        member.stop()
-        member.options = list(RAISED)
-        member.start()
-
-        async def is_raised() -> bool:
-            return (await members.answering("a"))["cluster_version"] >= LARGE_REQUESTS_SINCE
-
-        await async_wait_until(is_raised, seconds=60)
-        for method, path, body in requests:
-            (await members.http.request(method, member.client_url + path, content=body)).raise_for_status()
-        await oarlock(member, "put", "k", stdin=value)
 
 
 @pytest.mark.long

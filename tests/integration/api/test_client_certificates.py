@@ -9,7 +9,6 @@ import pathlib
 import shutil
 import socket
 import ssl
-import sys
 from collections.abc import AsyncIterator
 
 import httpx
@@ -17,8 +16,6 @@ import pytest
 from tests.integration.support.commands import Shell
 from tests.support import x509_certificates
 from tests.support.client_certificates import CertifyingMember, certifying_member, new_ca
-from tests.support.process_cluster import cluster
-from tests.support.releases import V0_2_0, python
 
 from oarlock.client import AsyncClient, Client, Error
 
@@ -289,22 +286,3 @@ def test_unusable_client_ca_prevents_the_start(tmp_path: pathlib.Path) -> None:
         result = Shell({}).run(*serve, *options)
         assert result.returncode != 0
         assert message in result.stderr, result
-
-
-@pytest.mark.long
-async def test_released_member_accepts_no_secret_for_a_certificate_token(tmp_path: pathlib.Path) -> None:
-    async with cluster(tmp_path, "a", python=python(V0_2_0, tmp_path / "released")) as running:
-        running.python = (sys.executable,)
-        old, new = running.members["a"], running.add("b")
-        await running.reconfigure("a", "b")
-        await running.ready("a", "b")
-        admin = (await running.http.post(f"{old.peer_url}/admin/access", json={"enabled": True})).json()["token"]
-        body = {"name": "web", "certificate": True, "admin": True}
-        assert (await running.http.post(f"{old.peer_url}/admin/tokens", json=body)).status_code == 400
-        assert (await running.http.post(f"{new.peer_url}/admin/tokens", json=body)).status_code == 201
-        listed = await running.http.get(f"{old.client_url}/v1/tokens", headers={"authorization": f"Bearer {admin}"})
-        assert [one["sha256"] for one in listed.json()["tokens"] if one["name"] == "web"] == [""]
-        for secret in ("Bearer", "Bearer web", "Bearer web.", "Bearer web.x"):
-            response = await running.http.get(f"{old.client_url}/v1/status", headers={"authorization": secret})
-            assert response.status_code == 401, secret
-        assert running.complaints() == []

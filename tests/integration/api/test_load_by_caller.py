@@ -16,7 +16,6 @@ from typing import Any
 import grpc
 import httpx
 import pytest
-from tests.support import releases
 from tests.support.client_certificates import certifying_member
 from tests.support.etcd_client import EtcdClient
 from tests.support.process_cluster import OARLOCK, MemberProcess, cluster, pause, resume
@@ -218,18 +217,6 @@ async def test_load_of_all_members_is_merged_and_missing_members_are_named(tmp_p
         for text in ("a is not included: the connection was refused", "c is not included: no response within", " b/ "):
             assert text in shown.stdout, shown
         assert running.complaints() == []
-
-
-@pytest.mark.long
-async def test_member_of_an_older_release_is_named(tmp_path: Path) -> None:
-    async with cluster(tmp_path, "a", python=releases.python(releases.V0_3_0, tmp_path / "old")) as running:
-        running.python = (OARLOCK[0],)
-        old, current = running.members["a"], running.add("b")
-        await running.reconfigure("a", "b")
-        await running.ready("b")
-        shown = await top_callers("-e", f"{old.client_url},{current.client_url}")
-        assert "a is not included: it runs version 0.3.0" in shown.stdout, shown
-        assert "runs a release without the load API" in (await top_callers("-e", old.client_url)).stderr
 
 
 async def test_live_view_shows_new_load_and_escapes_its_prefix(tmp_path: Path) -> None:

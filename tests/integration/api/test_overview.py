@@ -114,30 +114,15 @@ async def test_top_prefers_a_current_member_to_a_removed_member(tmp_path: pathli
 
 
 @pytest.mark.long
-async def test_overview_includes_members_of_the_first_release(tmp_path: pathlib.Path) -> None:
-    old = releases.python(releases.RELEASED[0], tmp_path / "old")
+async def test_overview_includes_members_of_the_previous_release(tmp_path: pathlib.Path) -> None:
+    old = releases.python(releases.NEWEST, tmp_path / "old")
     async with cluster(tmp_path, "a", python=old) as running:
         running.python = (OARLOCK[0],)
         current = running.add("b")
         await running.reconfigure("a", "b")
         overview = await overview_when(current, verdict("Healthy: tolerates no failures with 2 voters"))
         assert len({member["version"] for member in overview["members"]}) == 2
-        shown = await top("-e", running.members["a"].client_url)
-        assert (shown.returncode, "runs a release without the overview API" in shown.stderr) == (1, True)
-
-
-@pytest.mark.long
-async def test_history_has_the_write_rate_under_a_leader_that_records_no_samples(tmp_path: pathlib.Path) -> None:
-    async with cluster(tmp_path, "a", python=releases.python(releases.V0_4_0, tmp_path / "old")) as running:
-        running.python = (OARLOCK[0],)
-        current = running.add("b")
-        await running.reconfigure("a", "b")
-        await overview_when(current, lambda overview: any(one["writes_per_second"] == 0 for one in overview["history"]))
-        (await running.http.put(f"{current.client_url}/v1/kv/k", content="1")).raise_for_status()
-        overview = await overview_when(current, lambda seen: any(one["writes_per_second"] for one in seen["history"]))
-        assert overview["verdict"]["level"] == "healthy"
-        assert any(one["commit_latency_ms"] for one in overview["samples"])
-        assert running.complaints() == []
+        assert (await top("-e", running.members["a"].client_url)).stdout.startswith("Healthy")
 
 
 @pytest.mark.long

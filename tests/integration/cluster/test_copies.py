@@ -7,21 +7,18 @@ import contextlib
 import json
 import pathlib
 import shutil
-import sys
 from collections.abc import AsyncIterator
 
 import pytest
 from tests.integration.support.copied_directories import (
     copy_directory,
     events,
-    eventually,
     fetch_metric,
     keys_of,
     writing,
 )
 from tests.support import fork_server
 from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
-from tests.support.releases import python
 
 NAMES = ("a", "b", "c")
 pytestmark = pytest.mark.slow
@@ -100,57 +97,6 @@ async def test_complete_copy_on_other_ports_becomes_an_independent_cluster(
             assert writes.acknowledged <= await keys_of(original, name)
             assert events(member, "member_frozen") == []
         assert original.complaints() == []
-
-
-@pytest.mark.long
-async def test_a_duplicate_that_runs_a_release_is_rejected(tmp_path: pathlib.Path) -> None:
-    """A release does not look for its own id, so only the other members can stop it."""
-    released = python("c3a9aec", tmp_path / "released")
-    async with cluster(tmp_path, *NAMES, python=released) as original:
-        for name in "ab":  # Member c stays on the release, so that the release can still read the cluster's data.
-            original.members[name].python = [sys.executable]
-            await restart(original, name)
-            await original.participating(*NAMES)
-        (root := tmp_path / "copy").mkdir()
-        second = MemberProcess("c", root, original.token_file, python=released)
-        async with writing(original) as writes:
-            await copy_directory(original.members["c"], second.directory)
-            await original.participating(*NAMES)
-            await writes.more()
-            second.start()
-            try:
-                await eventually(lambda: all(events(original.members[name], "member_duplicated") for name in "ab"))
-                assert events(original.members["a"], "member_duplicated")[0]["one_of_them_at"] == second.peer_url
-                original.members["c"].kill()
-                await writes.more()
-                original.members["c"].start()
-                await original.participating(*NAMES)
-                refused = await original.http.put(f"{second.client_url}/v1/kv/copy", content=b"1")
-                assert refused.status_code == 503
-            finally:
-                second.kill()
-        assert writes.acknowledged <= await keys_of(original, "c")
-        assert original.complaints() == []
-
-
-@pytest.mark.long
-async def test_a_release_opens_a_bound_directory_and_the_scope_survives_the_rollback(tmp_path: pathlib.Path) -> None:
-    """The release rewrites the identity file without the scope, because it gets a new pod uid."""
-    released, current = python("c3a9aec", tmp_path / "released"), [sys.executable]
-    async with cluster(tmp_path, "a", "b", python=released) as running:  # Member a keeps the rollback possible.
-        member = running.members["b"]
-        member.python = current
-        await restart(running, "b", "--scope=prod")
-        await running.participating("a", "b")
-        assert b"scope" in (member.directory / "identity").read_bytes()
-        member.python = released
-        await restart(running, "b", "--pod-uid=new")
-        await running.participating("a", "b")
-        assert b"scope" not in (member.directory / "identity").read_bytes()
-        member.python = current
-        await restart(running, "b", "--scope=prod")
-        await running.participating("a", "b")
-        assert (await restart(running, "b", "--scope=staging"))["copied_from"] == "prod"
 
 
 @pytest.mark.long

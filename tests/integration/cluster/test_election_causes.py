@@ -9,7 +9,6 @@ from collections import Counter
 from typing import Any
 
 from tests.support.process_cluster import ProcessCluster, cluster, pause, resume
-from tests.support.releases import V0_5_0, python
 from tests.support.waiting import async_wait_until
 
 from oarlock.cluster.transfer_reasons import TransferReason
@@ -93,23 +92,3 @@ async def test_paused_follower_and_stopping_leader_report_themselves(tmp_path: p
         assert last_line(running, "b", "member_paused")["paused_ms"] >= 2400
         assert running.members["a"].stop() == 0
         assert last_line(running, "a", "leader_lost")["reason"] == "shutdown"
-
-
-async def test_transfers_and_timelines_work_beside_a_released_member(tmp_path: pathlib.Path) -> None:
-    (sources := tmp_path / "released").mkdir()
-    released = python(V0_5_0, sources)
-    async with cluster(tmp_path, *"abc", options=["--hold-cluster-version"]) as running:
-        assert running.members["b"].stop() == 0
-        running.members["b"].python = released
-        running.members["b"].start()
-        await running.participating("b")
-        await transfer(running, "a", "b")
-        await transfer(running, "b", "c")
-        for name, transfers in (("a", 2), ("b", 0)):
-
-            async def is_complete(name: str = name, transfers: int = transfers) -> bool:
-                overview = (await running.http.get(f"{running.members[name].client_url}/v1/overview")).json()
-                kinds = Counter(event["kind"] for event in overview["events"])
-                return (kinds["started"], kinds["transferred"], kinds["leader_lost"]) == (3, transfers, 0)
-
-            await async_wait_until(is_complete, f"the timeline of {name}")

@@ -1,39 +1,67 @@
-"""Members of a released version and of this one form one cluster, whoever leads, and read each other's disks: in a
-rolling update under load, and on the way back (rule 34)."""
+"""Members of the previous release and of this one form one cluster, whoever leads, and read each other's disks.
+
+See rule 34 (mixed versions). `test_skipped_release.py` and `test_recorded_data.py` cover the older releases.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import pathlib
 import sys
+from collections import Counter
+from collections.abc import AsyncIterator
 from typing import Any
 
-import grpc
 import httpx
 import pytest
 from tests.support.etcd_client import EtcdClient
 from tests.support.load.generator import Load
-from tests.support.process_cluster import OARLOCK, ProcessCluster, cluster
-from tests.support.releases import NEWEST, RELEASED, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0, python
+from tests.support.process_cluster import ProcessCluster, cluster
+from tests.support.releases import NEWEST, RELEASED, V0_2_0, V0_3_0, python
 from tests.support.waiting import async_wait_until
 
+from oarlock import AsyncClient
+from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.kv import KvMachine
 from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.wal import Wal
 
-LEASES_SINCE, ETCD_SINCE = 2, 4
-HIGHEST_CLUSTER_VERSION = {RELEASED[0]: 1, V0_2_0: 2, V0_3_0: 4, V0_4_0: 5, V0_5_0: 5, V0_6_0: 5, V0_7_0: 5}
+
+@pytest.fixture(scope="module")
+def released(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
+    """The command that runs Python with the sources of the previous release."""
+    return python(NEWEST, tmp_path_factory.mktemp("released"))
 
 
-@pytest.fixture(scope="module", params=RELEASED)
-def released(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> list[str]:
-    """The command that runs Python with the released sources."""
-    return python(request.param, tmp_path_factory.mktemp("released"))
+@contextlib.asynccontextmanager
+async def calls_that_never_fail(running: ProcessCluster) -> AsyncIterator[None]:
+    """Runs Python clients that write, read, and count under a lock. Any error fails the test."""
+    is_over, counted = asyncio.Event(), Counter()
+
+    async def use(name: str) -> None:
+        async with AsyncClient([member.client_url for member in running.members.values()]) as client:
+            while not is_over.is_set():
+                await client.put(f"client/{name}", str(counted[name]), ttl=600)
+                assert (await client.get(f"client/{name}")).value == str(counted[name]).encode()
+                async with client.lock("counter") as lock:
+                    total = await client.get("counter")
+                    assert int(total.value if total else 0) == counted.total()
+                    await client.put("counter", str(counted.total() + 1), fence=lock)
+                    counted[name] += 1
+                await asyncio.sleep(0.05)
+
+    async with asyncio.TaskGroup() as group:
+        for name in ("first", "second"):
+            group.create_task(use(name))
+        yield
+        is_over.set()
+    assert min(counted["first"], counted["second"]) > 10
 
 
 async def change(running: ProcessCluster, name: str, python: list[str]) -> None:
     """Stop it cleanly, as an update does, and start the other version on its disk."""
-    restart(running, name, python)
+    await asyncio.to_thread(restart, running, name, python)
     await running.participating(name)
 
 
@@ -51,22 +79,9 @@ async def lead(running: ProcessCluster, name: str) -> None:
     assert response.status_code == 200, response.text
 
 
-async def coordinates(running: ProcessCluster, name: str) -> httpx.Response:
-    """Requests a lease, which needs cluster version 2."""
-    return await running.http.post(f"{running.members[name].client_url}/v1/leases", json={"ttl_seconds": 60})
-
-
 async def etcd(running: ProcessCluster, name: str, method: str, **fields: Any) -> Any:
     with EtcdClient(running.members[name].client_url) as client:
         return await asyncio.to_thread(client.call, method, **fields)
-
-
-async def check_etcd_is_unavailable(running: ProcessCluster) -> None:
-    """Members a and b are upgraded, but c is not."""
-    calls = [etcd(running, "a", "Put", key=b"early"), etcd(running, "b", "Range", key=b"early")]
-    for error in await asyncio.gather(*calls, etcd(running, "b", "LeaseGrant", TTL=60), return_exceptions=True):
-        assert isinstance(error, grpc.RpcError), error
-        assert (error.code().name, "upgrade the remaining members" in error.details()) == ("UNAVAILABLE", True), error
 
 
 async def check_etcd_is_available(running: ProcessCluster) -> None:
@@ -84,19 +99,17 @@ async def check_etcd_serves_old_data(running: ProcessCluster, written: dict[str,
     for name in running.members:
         found = await etcd(running, name, "Range", key=b"old-", range_end=b"old.")
         assert [(item.key, item.value, item.mod_revision) for item in found.kvs] == wanted
-    assert (await etcd(running, "c", "Range", key=b"early")).count == 0, "the rejected put had no effect"
     deleted = await etcd(running, "c", "DeleteRange", key=b"old-", range_end=b"old.", prev_kv=True)
     assert [(item.key, item.value, item.mod_revision) for item in deleted.prev_kvs] == wanted
     assert (await running.http.get(f"{running.members['a'].client_url}/v1/kv/old-a-a")).status_code == 404
 
 
-@pytest.mark.ci_cases(V0_4_0, NEWEST)
 @pytest.mark.slow
 async def test_rolling_upgrade_and_downgrade_under_load_lose_no_writes(
     tmp_path: pathlib.Path, released: list[str]
 ) -> None:
     """Member by member, back, and forth again; each version leads beside the other. A repeat under an Idempotency-Key
-    is known across the versions. etcd's API is available only while every member supports it."""
+    is known across the versions."""
     names = ("a", "b", "c")
     written: dict[str, httpx.Response] = {}
 
@@ -116,20 +129,13 @@ async def test_rolling_upgrade_and_downgrade_under_load_lose_no_writes(
     async with cluster(tmp_path, *names, python=released) as running:
         urls = {name: member.client_url for name, member in running.members.items()}
         load = Load(list(urls.values()), members=urls, rate=120.0)
-        async with load.running():
+        async with load.running(), calls_that_never_fail(running):
             await each("old")
-            serves_etcd = (await running.status("a")).get("cluster_version", 1) >= ETCD_SINCE
             for name in ("a", "b"):
                 async with load.disturb(f"{name} is updated"):
                     await change(running, name, [sys.executable])
             await each("mixed")
-            await (check_etcd_is_available if serves_etcd else check_etcd_is_unavailable)(running)
-            if (await running.status("a"))["cluster_version"] < LEASES_SINCE:
-                refused = await coordinates(running, "a")
-                assert (refused.status_code, refused.json()["code"]) == (503, "version_not_in_force")
-                switch = f"{running.members['a'].peer_url}/admin/access"
-                refused = await running.http.post(switch, json={"enabled": True})
-                assert (refused.status_code, refused.json()["code"]) == (503, "version_not_in_force")
+            await check_etcd_is_available(running)
             for key, first in written.items():
                 again = await write(key, "b")
                 assert (again.status_code, again.json()) == (201, first.json()), key
@@ -146,7 +152,6 @@ async def test_rolling_upgrade_and_downgrade_under_load_lose_no_writes(
             await each("new")
         verdict = load.check_history(await load.final_reads())
         verdict.check()
-        assert (await coordinates(running, "a")).status_code == 201
         for key in written:
             response = await running.http.get(f"{running.members['c'].client_url}/v1/kv/{key}")
             assert response.text == key
@@ -157,23 +162,13 @@ async def test_rolling_upgrade_and_downgrade_under_load_lose_no_writes(
         assert running.complaints() == []
 
 
-@pytest.mark.ci_cases(V0_3_0)
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "release", [name for name, known in HIGHEST_CLUSTER_VERSION.items() if known < KvMachine.version]
-)
 async def test_member_downgraded_too_far_reports_outdated_and_keeps_its_data(
-    tmp_path: pathlib.Path, release: str
+    tmp_path: pathlib.Path, released: list[str]
 ) -> None:
     """A release cannot read a log with a newer cluster version. The operator rolls such an update back."""
-    older = python(release, tmp_path / "released")
     async with cluster(tmp_path, "a") as running:
-        for _ in range(100):  # until the cluster is known to run this version
-            if (leased := await coordinates(running, "a")).status_code == 201:
-                break
-            await asyncio.sleep(0.1)
-        assert leased.status_code == 201, leased.text
-        restart(running, "a", older)
+        restart(running, "a", released)
         status = await running.answering("a")
         assert (status["state"], "run a newer version" in status["reason"]) == ("Outdated", True), status
         await change(running, "a", [sys.executable])
@@ -203,11 +198,8 @@ async def test_no_release_before_0_4_touches_the_state_of_a_log_with_format_2(tm
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", [V0_3_0, NEWEST])
-async def test_a_held_upgrade_can_be_undone_and_then_made_final(tmp_path: pathlib.Path, release: str) -> None:
-    previous, written = python(release, tmp_path / "released"), {}
-    old_version = HIGHEST_CLUSTER_VERSION[release]
-    held_version = KvMachine.version if old_version < KvMachine.version else 0
+async def test_a_held_upgrade_can_be_undone_and_then_made_final(tmp_path: pathlib.Path, released: list[str]) -> None:
+    previous, written, old_version, held_version = released, {}, OLDEST_SERVED_VERSION, KvMachine.version
 
     async def versions_are(active: int, held: int) -> bool:
         statuses = (await running.statuses()).values()
@@ -228,7 +220,7 @@ async def test_a_held_upgrade_can_be_undone_and_then_made_final(tmp_path: pathli
             await change(running, name, [sys.executable])
         await async_wait_until(lambda: versions_are(old_version, held_version))
         await write_and_read_all("held")
-        assert ("held back by" in (await running.status(await running.leader()))["reason"]) == bool(held_version)
+        assert "held back by" in (await running.status(await running.leader()))["reason"]
         (await running.http.post(f"{running.members['a'].peer_url}/admin/snapshot")).raise_for_status()
         for member in running.members.values():
             member.kill()
@@ -242,27 +234,3 @@ async def test_a_held_upgrade_can_be_undone_and_then_made_final(tmp_path: pathli
             await change(running, name, [sys.executable])
         await async_wait_until(lambda: versions_are(KvMachine.version, 0))
         await write_and_read_all("final")
-
-
-@pytest.mark.ci_cases(V0_4_0, NEWEST)
-@pytest.mark.slow
-@pytest.mark.parametrize("release", HIGHEST_CLUSTER_VERSION)
-async def test_a_backup_of_each_release_is_restored(tmp_path: pathlib.Path, release: str) -> None:
-    values, backup = {"small": b"1", "large": bytes(range(256)) * 1000}, tmp_path / "backup"
-    for name in ("old", "new"):
-        (tmp_path / name).mkdir()
-    async with cluster(tmp_path / "old", "a", python=python(release, tmp_path / "sources")) as running:
-        url = running.members["a"].client_url
-        for key, value in values.items():
-            (await running.http.put(f"{url}/v1/kv/{key}", content=value)).raise_for_status()
-        backup.write_bytes((await running.http.get(f"{url}/v1/snapshot")).raise_for_status().content)
-    running = ProcessCluster(tmp_path / "new")
-    try:
-        member = running.add("a")
-        await running.answering("a")
-        options = ["--peer", member.peer_url, "--token-file", running.token_file, "--min-voters", "1"]
-        restore = await asyncio.create_subprocess_exec(*OARLOCK, "cluster", "bootstrap", "--from", backup, *options)
-        assert await restore.wait() == 0
-        assert {key: (await running.http.get(f"{member.client_url}/v1/kv/{key}")).content for key in values} == values
-    finally:
-        await running.close()

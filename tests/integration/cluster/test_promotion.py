@@ -14,18 +14,12 @@ from tests.integration.support import obstructed_member
 from tests.integration.support.commands import Shell
 from tests.integration.support.served_cluster import eventually, served_pair
 from tests.support.process_cluster import ProcessCluster, cluster
-from tests.support.releases import V0_4_0, python
 
 from oarlock.machine.errors import StateDamaged
 from oarlock.runtime.errors import RequestError
 
 CURRENT = [sys.executable]
 CAUSE = "the volume is too small"
-
-
-@pytest.fixture(scope="module")
-def released(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
-    return python(V0_4_0, tmp_path_factory.mktemp("released"))
 
 
 @dataclass
@@ -89,18 +83,6 @@ async def test_new_member_stays_a_learner_until_it_has_its_state(
             code, text = await pair.member(*step)
             assert code == 0, text
         assert await pair.read("new") == b"value"
-
-
-@pytest.mark.slow
-async def test_working_voter_is_not_removed_after_an_earlier_release_promoted_too_early(
-    tmp_path: pathlib.Path, released: list[str]
-) -> None:
-    async with obstructed_pair(tmp_path, released, CURRENT) as pair:
-        await pair.running.reconfigure("old", "new")
-        await pair.fails_with_cause("remove", pair.old_id)
-        assert (await pair.voters(), await pair.read("old")) == ({pair.old_id, pair.new_id}, b"value")
-        code, text = await pair.member("remove", pair.new_id)
-        assert (code, await pair.voters()) == (0, {pair.old_id}), text
 
 
 async def test_damaged_learner_is_promoted_only_after_its_repair(

@@ -5,13 +5,11 @@ from __future__ import annotations
 import asyncio
 import json
 import subprocess
-import sys
 
 import pytest
 from tests.integration.support import threaded_members
 from tests.integration.support.billing_machine import Billing
 from tests.integration.support.machine_cluster import NAMES, MachineCluster, machine_cluster, machine_option
-from tests.support import process_cluster, releases
 from tests.support.process_cluster import OARLOCK, ProcessCluster
 from tests.support.waiting import async_wait_until
 
@@ -80,26 +78,6 @@ async def test_failed_timers_survive_a_crash_and_a_restore(tmp_path):
         assert {invoice: len(times) for invoice, times in payments.items()} == dict.fromkeys(invoices[1:], 1)
     finally:
         await running.close()
-
-
-@pytest.mark.long
-async def test_beside_the_previous_release_a_failed_timer_is_logged_and_removed(tmp_path):
-    release = releases.python(releases.V0_3_0, tmp_path / "release")
-    async with process_cluster.cluster(tmp_path, "a", options=machine_option(MACHINE), python=release) as running:
-        running.python, cluster = (sys.executable,), MachineCluster(running)
-        old, current = running.members["a"], running.add("b")
-        await running.reconfigure("a", "b")
-        await running.ready("b")
-        await cluster.lead("b")
-        await cluster.do("schedule", invoices=["lost"])
-        await settled(cluster)
-        assert (await running.status("b"))["failed_timers"] == 0
-        logged = json.loads(cluster.events("timer_failed")[0]["arguments"])
-        assert logged == {"invoice": "lost", "password": "**********"}
-        assert "cluster version 5" in (await cluster.post("b", "schedule", invoices=["x"], attempts=2)).text
-        assert "cluster version 5" in (await running.http.post(f"{current.client_url}/v1/timers/failed/retry?all")).text
-        assert (await cluster.post("a", "throttle", seconds=1)).json()["code"] == "not_yet"
-        assert "0.3.0" in await timers(old, "failed", code=1)
 
 
 def test_embedded_members_resolve_failed_timers(tmp_path, monkeypatch):

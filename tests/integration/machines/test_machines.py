@@ -34,24 +34,6 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
 
 
 @pytest.mark.slow
-async def test_nondeterministic_state_machine_is_detected(tmp_path: pathlib.Path, released: list[str]) -> None:
-    machine = ("--machine", f"{SUPPORT / 'buggy_machines.py'}:Odd")
-    async with cluster(tmp_path, "a", "b", "c", options=machine, python=released) as running:
-        leader = await running.leader()
-        odd = next(name for name in "abc" if name != leader)
-        assert running.members[odd].stop() == 0
-        running.members[odd].python = [sys.executable]
-        running.members[odd].start()
-        await running.participating(odd)
-        url = f"{running.members[odd].client_url}/v1/commands/add"
-        process = running.members[odd].process
-        assert process is not None
-        response = await running.http.post(url, json={"odd": process.pid})
-        assert response.status_code == 200, response.text
-        assert "a clock, `random`" in await reason(running, odd, "Corrupt")
-
-
-@pytest.mark.slow
 async def test_command_that_never_returns_can_be_skipped(tmp_path: pathlib.Path, released: list[str]) -> None:
     machine = ("--machine", f"{SUPPORT / 'buggy_machines.py'}:Endless")
     async with cluster(tmp_path, "a", options=machine, python=released) as running:

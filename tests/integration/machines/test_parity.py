@@ -128,13 +128,13 @@ def test_an_unknown_time_zone_is_a_bad_request(url):
 
 
 @pytest.mark.long
-def test_the_results_are_those_of_0_3_0_if_the_client_or_the_member_runs_that_release(url, tmp_path):
-    released = releases.python(releases.V0_3_0, tmp_path / "sources")
+def test_the_results_are_the_same_if_the_client_or_the_member_runs_the_previous_release(url, tmp_path):
+    released = releases.python(releases.NEWEST, tmp_path / "sources")
 
     def released_client(address):
         return json.loads(subprocess.check_output([*released, "-P", parity_machine.__file__, address]))
 
-    with served(tmp_path, released, cluster_version=3) as released_url:
+    with served(tmp_path, released, cluster_version=5) as released_url:
         expected = released_client(released_url)
         assert all_results(released_url) == expected
     assert released_client(url) == expected

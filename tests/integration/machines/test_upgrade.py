@@ -1,4 +1,5 @@
-"""Upgrades clusters with a custom state machine from the real release c3a9aec to the current sources."""
+"""Upgrades clusters with a custom state machine: one member at a time from the previous release, and with a stop from
+release 0.2.0, in which every member executed each command."""
 
 from __future__ import annotations
 
@@ -17,7 +18,7 @@ from tests.support import releases
 from tests.support.process_cluster import OARLOCK, PROGRAM, MemberProcess, ProcessCluster, cluster
 from tests.support.waiting import async_wait_until
 
-from oarlock.cluster.versions import LATEST_VERSION
+from oarlock.cluster.versions import LATEST_VERSION, OLDEST_SERVED_VERSION
 
 pytestmark = pytest.mark.slow
 
@@ -58,6 +59,18 @@ async def update(running: ProcessCluster, name: str, python: list[str], options:
     member.python, member.options = python, options
     member.start()
     await running.participating(name)
+
+
+async def restart_all(running: ProcessCluster, options: list[str], names: str = "abc") -> None:
+    """Stops every member, and then starts the named members with the current sources."""
+    for member in running.members.values():
+        assert await asyncio.to_thread(member.stop) == 0
+    running.python, running.options = CURRENT, options
+    for name in names:
+        member = running.members[name]
+        member.python, member.options = CURRENT, options
+        member.start()
+    await running.participating(*names)
 
 
 async def lead(running: ProcessCluster, name: str) -> None:
@@ -105,10 +118,8 @@ async def load(running: ProcessCluster) -> AsyncIterator[dict[str, int]]:
         is_over.set()
 
 
-async def test_rolling_upgrade_with_a_rollback_under_load_keeps_every_result(
-    tmp_path: pathlib.Path, released: list[str]
-) -> None:
-    original = machine("Original")
+async def test_rolling_upgrade_with_a_rollback_under_load_keeps_every_result(tmp_path: pathlib.Path) -> None:
+    original, released = machine("Original"), releases.python(releases.NEWEST, tmp_path / "released")
     async with cluster(tmp_path, "a", "b", "c", options=original, python=released) as running:
         members = running.members
         async with load(running) as balances:
@@ -125,14 +136,32 @@ async def test_rolling_upgrade_with_a_rollback_under_load_keeps_every_result(
             members["a"].start()
             await running.participating("a")
             assert await show(running, "ann") == "3 EUR"
-            await everywhere(running, "cluster_version", 2)
+            await everywhere(running, "cluster_version", OLDEST_SERVED_VERSION)
             for name in "ca":
                 await update(running, name, CURRENT, original)
             await everywhere(running, "cluster_version", LATEST_VERSION)
-            for member in members.values():
-                await logged(member, "old_calls_retired")
             assert [await deposit(running, "ann", key) for key in ("before", "under-a", "after")] == [1, 2, 4]
         assert min(balances.values()) > 0
+        assert running.complaints() == []
+
+
+async def test_upgrade_with_a_stop_keeps_every_result_and_needs_no_absent_member(
+    tmp_path: pathlib.Path, released: list[str]
+) -> None:
+    original = machine("Original")
+    async with cluster(tmp_path, "a", "b", "c", options=original, python=released) as running:
+        members = running.members
+        async with load(running) as balances:
+            assert [await deposit(running, "ann", key) for key in ("one", "two")] == [1, 2]
+        await restart_all(running, original, "ab")
+        assert [await deposit(running, "ann", key) for key in ("one", "three")] == [1, 3]
+        assert (await running.status("a"))["cluster_version"] == OLDEST_SERVED_VERSION
+        members["c"].python = CURRENT
+        members["c"].start()
+        await everywhere(running, "cluster_version", LATEST_VERSION)
+        for member in members.values():
+            await logged(member, "old_calls_retired")
+        assert await deposit(running, "ann", "four", "c") == 4
 
         # A new member, and then all members after a crash, run a changed command. None of them may replay an old call.
         running.python, running.options = CURRENT, machine("ChangedBody")
@@ -198,9 +227,9 @@ async def test_oarlock_and_the_class_are_upgraded_together_and_old_rows_keep_the
 ) -> None:
     async with cluster(tmp_path, "a", "b", "c", options=machine("Original"), python=released) as running:
         assert await deposit(running, "ann", "one") == 1
-        for count, name in enumerate("abc", 1):
-            await update(running, name, CURRENT, machine("NextVersion"))
-            assert await deposit(running, "bob", name, name) == count
+        assert await deposit(running, "bob", "before") == 1
+        await restart_all(running, machine("NextVersion"))
+        assert [await deposit(running, "bob", name, name) for name in "bc"] == [2, 3]
         await everywhere(running, "class_version", 2)
         await everywhere(running, "cluster_version", LATEST_VERSION)
         assert [await show(running, who) for who in ("ann", "migrated from 1")] == ["1 EUR", "2 EUR"]
@@ -214,30 +243,49 @@ async def test_oarlock_and_the_class_are_upgraded_together_and_old_rows_keep_the
         assert running.complaints() == []
 
 
-@pytest.mark.long
-async def test_diverged_cluster_activates_version_3_only_after_its_repair(
-    tmp_path: pathlib.Path, released: list[str]
+@pytest.mark.ci_cases("a new class version")
+@pytest.mark.parametrize("remedy", ["a new class version", "new members"])
+async def test_diverged_cluster_keeps_its_states_until_the_user_chooses_one(
+    tmp_path: pathlib.Path, released: list[str], remedy: str
 ) -> None:
     drift = machine("Drift", "buggy_machines.py")
     async with cluster(tmp_path, "a", "b", "c", options=drift, python=released) as running:
 
-        async def numbers() -> set[int]:
-            urls = [f"{member.client_url}/v1/queries/say?consistency=stale" for member in running.members.values()]
-            return {(await running.http.get(url)).json()["result"] for url in urls}
+        async def numbers() -> dict[str, int]:
+            urls = {name: f"{one.client_url}/v1/queries/say?consistency=stale" for name, one in running.members.items()}
+            return {name: (await running.http.get(url)).json()["result"] for name, url in urls.items()}
 
-        assert (await running.http.post(f"{running.members['a'].client_url}/v1/commands/add")).status_code == 200
-        for name in "abc":
-            await update(running, name, CURRENT, drift)
+        async def add(name: str) -> httpx.Response:
+            return await running.http.post(f"{running.members[name].client_url}/v1/commands/add")
+
+        async def has_diverged() -> bool:
+            return len(set((await numbers()).values()) - {0}) == 3
+
+        assert (await add("a")).status_code == 200
+        await until(has_diverged)
+        before = await numbers()
+        await restart_all(running, drift)
         leader = await running.leader()
         assert "differs from the leader's" in (await logged(running.members[leader], "cluster_version_delayed"))["why"]
-        status = await running.status(leader)
+        status, rejected = await running.status(leader), (await add("a")).json()
         assert (status["cluster_version"], "increase the `version`" in status["reason"]) == (2, True), status
-        assert len(await numbers()) == 3
-        for name in "abc":
-            await update(running, name, CURRENT, machine("Drift", "buggy_machines_fixed.py"))
+        assert (rejected["code"], rejected["retryable"], await numbers()) == ("version_not_in_force", True, before)
+
+        others = [name for name in "abc" if name != leader]
+        if remedy == "new members":
+            for name in "de":
+                running.add(name)
+            await running.reconfigure(leader, "d", "e")
+            for name in others:
+                running.members.pop(name).kill()
+        else:
+            for name in (*others, leader):
+                await update(running, name, CURRENT, machine("Drift", "buggy_machines_fixed.py"))
         await everywhere(running, "cluster_version", LATEST_VERSION)
         await everywhere(running, "reason", "")
-        assert len(await numbers()) == 1
+        (chosen,) = set((await numbers()).values())
+        assert chosen == before[leader] if remedy == "new members" else chosen in before.values()
+        assert (await add(leader)).status_code == 200
 
 
 @pytest.mark.long

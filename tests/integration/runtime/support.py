@@ -14,7 +14,7 @@ from tests.support.node_control import settled, stop_housekeeping
 
 from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.metadata import REVISIONS
-from oarlock.peers.handshake import Handshake, HandshakeKind
+from oarlock.peers.handshake import Handshake, HandshakeKind, LocalIdentity, make_handshake
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.lifecycle.owner import HOUSEKEEPING_SECONDS
@@ -84,9 +84,8 @@ async def count(node: Node, name: bytes) -> int:
 
 def handshake(node: Node, cluster_id: str) -> Handshake:
     """A leader's, that has this member in its configuration."""
-    return Handshake(
-        1, cluster_id, "a-0000000000000061", "http://127.0.0.1:9", "", node.node_id, 1, HandshakeKind.CONTROL
-    )
+    leader = LocalIdentity("a-0000000000000061", cluster_id, "http://127.0.0.1:9", "", node.machine.version)
+    return make_handshake(leader, node.node_id, HandshakeKind.CONTROL)
 
 
 MB = 1_000_000

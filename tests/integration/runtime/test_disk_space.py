@@ -74,7 +74,7 @@ async def test_idle_member_checks_its_ballast_less_often(tmp_path: Path) -> None
         ballast = m.node.directory.ballast
         await m.put(b"a", b"1")
         # The entry that activates the cluster version must not arrive while the member is meant to be idle.
-        await async_wait_until(lambda: m.node.driver.replica.cluster_version == m.node.machine.version)
+        await async_wait_until(lambda: m.node.driver.replica.version.active == m.node.machine.version)
         await m.keep_house()
         assert ballast.release()
         await m.keep_house()

@@ -6,17 +6,6 @@ import time
 from oarlock import Machine, Value, command, query
 
 
-class Odd(Machine):
-    """Not the same on every member."""
-
-    number: Value[int] = Value(0)
-
-    @command
-    def add(self, odd: int) -> None:
-        """One more, and in the process `odd` two."""
-        self.number.set(self.number.get() + 1 + (os.getpid() == odd))
-
-
 class Endless(Machine):
     number: Value[int] = Value(0)
 

@@ -3,35 +3,34 @@
 Each move has a unique mark, and can fail after it has debited the source. A command that is partly applied, applied
 twice or lost therefore shows in the balances, in the ledger or in its client's result.
 
-Every member starts with a release that supports only cluster version 2, in which each member executes the logged calls.
-In half of the runs, the upgrade also brings cluster version 3, so execution on the leader starts under load.
+Every member starts with the cluster version of the previous release. In half of the runs, the upgrade of the class also
+brings the latest cluster version.
 """
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 import msgspec
 from tests.simulation.checks.execution import ExecutionOracles
-from tests.simulation.checks.oracles import Oracles, participants, violated
+from tests.simulation.checks.oracles import Oracles, violated
 from tests.simulation.infrastructure.command_thread import draw_delay
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop
 from tests.simulation.scenario import Scenario
-from tests.support.encoding import payload_of
 
 from oarlock import Machine as UserMachine
-from oarlock import Rejected, Table, Value, command
-from oarlock.cluster.versions import LATEST_VERSION
+from oarlock import Rejected, Table, command
+from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.machine import Command, Result, StateMachine, Status, decode_batch
-from oarlock.machine.environment import Environment
-from oarlock.raft.types import Entry, EntryKind, NodeId
+from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime.errors import RequestError
 from oarlock.typed import TypedMachine
+from oarlock.typed.call_encoding import submitted_call
 from oarlock.typed.log_entries import Executed, decode_execution, decode_version_entry
 
 START = 100  # in each account
@@ -78,9 +77,9 @@ MOVE = Savings._commands["move"]
 
 
 class OlderRelease(TypedMachine):
-    """The adapter of a member that does not support execution on the leader."""
+    """The adapter of a member of the previous release."""
 
-    version = 2
+    version = OLDEST_SERVED_VERSION
 
 
 @dataclass
@@ -96,7 +95,6 @@ class SavingsLedger:
     accounts: dict[str, int] = field(default_factory=dict)
     moves: dict[str, int] = field(default_factory=dict)
     occurrences: dict[str, list[tuple[int, int]]] = field(default_factory=dict)  # mark -> (index, what it returned)
-    drifts: bool = False  # every command changes something before version 2
     cluster_version: int = 0
     execution: tuple[int, int] = (0, 0)  # the term and serial number of the last execution that took effect
 
@@ -117,9 +115,7 @@ class SavingsLedger:
                     self._move(entry.index, *msgspec.msgpack.decode(one.fingerprint))
 
     def _takes_effect(self, executed: object) -> bool:
-        """From cluster version 3 on, only an execution that follows the previous execution takes effect."""
-        if self.cluster_version < 3:
-            return True
+        """Only an execution that follows the previous execution takes effect."""
         if not isinstance(executed, Executed) or executed.base.execution != self.execution:
             return False
         self.execution = (executed.term, executed.serial)
@@ -136,7 +132,7 @@ class SavingsLedger:
             return
         if self.version >= 2:
             self.moves[source] = self.moves.get(source, 0) + 1
-        if trial != self.accounts or self.version >= 2 or self.drifts:
+        if trial != self.accounts or self.version >= 2:
             self.revision += 1
         self.accounts = trial
         self.occurrences.setdefault(mark, []).append((index, left))
@@ -167,7 +163,10 @@ class Movers:
         names = [f"a{number}" for number in range(4)]
         arguments = (mark, rng.choice(names), rng.choice(names), rng.randrange(30))
         # An execution does not contain its call, so the ledger finds the arguments in the unused fingerprint.
-        call = Command(payload_of(MOVE, arguments, {}), fingerprint=msgspec.msgpack.encode(arguments))
+        call = Command(
+            submitted_call(MOVE, MOVE.signature.bind(arguments, {}), keyed=False),
+            fingerprint=msgspec.msgpack.encode(arguments),
+        )
         self.open.add(client)
         self.outcomes[mark], self._asked[client] = "unknown", mark
         process = rng.choice(self.processes)
@@ -260,63 +259,3 @@ class SavingsScenario(Scenario):
                 found = dict(state.accounts.items()), dict(state.moves.items()) if hasattr(state, "moves") else {}
             if found != (ledger.accounts, ledger.moves):
                 raise violated("state", f"{process.name} ends with {found}, but the committed log yields {ledger}")
-
-
-def drifting(salt: int, *, newer: bool) -> type[UserMachine]:
-    """Returns a Savings class with a bug that version 2 fixes: each member adds its own `salt` to the state."""
-    before: Any = Newer.Savings if newer else Savings
-
-    class Drifting(before):  # type: ignore[misc]
-        drift: Value[int] = Value(0)
-
-        @command
-        def move(self, mark: str, source: str, target: str, amount: int) -> int:
-            if self.context.version < 2:
-                self.drift.set(self.drift.get() + salt)
-            left: int = before.move(self, mark, source, target, amount)
-            return left
-
-    Drifting.__name__ = "Savings"
-    return Drifting
-
-
-class DriftingOracles(ExecutionOracles):
-    """States may differ until cluster version 3 becomes active. The members at that moment must have equal states."""
-
-    founders: Collection[NodeId] | None = None
-
-    def _check_state_hash(self, name: str, node_id: NodeId, environment: Environment) -> None:
-        if environment.cluster_version < 3:
-            return
-        if self.founders is None:
-            self.founders = list(participants(environment.placed.configuration))
-        if node_id in self.founders:
-            super()._check_state_hash(name, node_id, environment)
-
-    def check_no_false_alarms(self, processes: Sequence[Process]) -> None:
-        pass
-
-
-class DriftingScenario(SavingsScenario):
-    """The members' states diverge until the fixed class is active. All members then install the leader's state."""
-
-    def _oracles(self) -> Oracles:
-        salts = {process.name: number for number, process in enumerate(self.processes, 1)}
-        for process in self.processes:
-            process.machine = lambda one: self.adapter(one, drifting(salts[one.name], newer=one.newer))
-        oracles = DriftingOracles(self.world)
-        oracles.ledger = SavingsLedger(drifts=True)  # type: ignore[assignment]
-        return oracles
-
-    def is_healthy(self) -> bool:
-        ledger: Any = self.oracles.ledger
-        return super().is_healthy() and ledger.cluster_version == (LATEST_VERSION if self.upgrades_release else 2)
-
-    def heal(self) -> None:
-        super().heal()
-        for process in self.processes:
-            if not process.newer:
-                process.newer = True
-                if process.up:
-                    process.kill()
-                process.start()

@@ -1,7 +1,7 @@
-"""Runs in which a cluster is upgraded to cluster version 4 while its clients propose range transactions.
+"""Runs in which a cluster is upgraded while its clients propose range transactions.
 
-The members start with a release that knows only version 2, and are upgraded one by one under faults. The clients do not
-wait for version 4, so their commands reach both releases. The coordination clients and their oracles run as well.
+The members start with the cluster version of the previous release, and are upgraded one by one under faults. The
+coordination clients and their oracles run as well.
 
 Two more oracles compare with the ledger:
 * [range result]: a client receives the result that its command has in the log, and no command is in the log twice.
@@ -17,15 +17,15 @@ from typing import Any
 
 from tests.simulation.checks.ledger import Ledger
 from tests.simulation.checks.oracles import violated
-from tests.simulation.infrastructure.process import ForgetfulKv, ForgetfulSession, Process
+from tests.simulation.infrastructure.process import ForgetfulKv, Process
 from tests.simulation.scenarios.coordination import TIMEOUT_SECONDS, CoordinationScenario, Coordinators
 from tests.support.models.kv_model import in_range
 from tests.support.models.range_commands import RangeCommands
 
-from oarlock.cluster.versions import LATEST_VERSION
+from oarlock.cluster.versions import LATEST_VERSION, OLDEST_SERVED_VERSION
 from oarlock.kv import Compacted, KeyValue, range_page
-from oarlock.kv.commands import Begin, GrantLease, Operation, RangeTxn, decode_operation, encode
-from oarlock.machine import ApplyContext, Result, Status, Trees
+from oarlock.kv.commands import Begin, GrantLease, Operation, decode_operation, encode
+from oarlock.machine import Result, Status
 from oarlock.runtime.clients.pins import PinEnded
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
@@ -36,22 +36,8 @@ LEASES = (1, 2**64 - 1)
 PROPOSERS = 3
 
 
-class ReleasedSession(ForgetfulSession):
-    """Behaves like the release c3a9aec, which cannot decode the commands of version 4."""
-
-    __slots__ = ()
-
-    def apply(self, payload: bytes, context: ApplyContext) -> Any:
-        if isinstance(decode_operation(payload), (RangeTxn, Begin)):
-            return self.result(Status.INVALID)
-        return super().apply(payload, context)
-
-
 class ReleasedKv(ForgetfulKv):
-    version = 2
-
-    def begin(self, trees: Trees) -> ReleasedSession:
-        return ReleasedSession(trees, self.is_full)
+    version = OLDEST_SERVED_VERSION
 
 
 def check_result(ledger: Ledger, mark: bytes, result: Result) -> None:
@@ -103,7 +89,7 @@ class RangeClients(Coordinators):
         rng = self.world.rng
         if self._is_waiting or rng.random() < 0.05:
             return Begin()
-        if rng.random() < 0.15 and self.ledger.model.cluster_version >= 2:  # The model always accepts a lease.
+        if rng.random() < 0.15:
             return GrantLease(rng.choice(LEASES), 2000)
         return self.draw.txn(self.ledger.revision)
 
@@ -119,8 +105,6 @@ class RangeClients(Coordinators):
             check_result(self.ledger, mark, result)
             kind = type(decode_operation(payload)).__name__
             self.world.reach(f"ranges: {kind}, {Status(result.status).name}")
-            if self.ledger.model.cluster_version < 4 and result.status == Status.INVALID:
-                self.world.reach("ranges: rejected before version 4")
             if result.revision == 1 and 1 not in self.ledger.changes:
                 self.world.reach("ranges: revision 1 has no change")
             if kind == "RangeTxn" and result.revision in self.ledger.changes:

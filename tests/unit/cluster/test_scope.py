@@ -154,10 +154,8 @@ def test_process_that_outlasts_a_silent_stream_is_not_a_duplicate() -> None:
     assert (records.duplicates.rejects(HELLO), records.found) == (False, [])
 
 
-@pytest.mark.parametrize("process_id", ["2", ""], ids=["current", "release"])
-def test_a_duplicate_is_rejected_while_it_retries_and_forgotten_later(process_id: str) -> None:
-    """A later process of a release cannot be told from the duplicate, so its retries do not renew the record."""
-    records, handshake = Records(), replace(HELLO, process_id=process_id)
+def test_a_duplicate_is_rejected_while_it_retries_and_forgotten_later() -> None:
+    records, handshake = Records(), HELLO
     assert records.duplicates.rejects(handshake)
     records.tick(4)
     records.connected = None
@@ -168,7 +166,7 @@ def test_a_duplicate_is_rejected_while_it_retries_and_forgotten_later(process_id
         [handshake],
     )
     records.tick(9)
-    assert bool(records.duplicates.recent) == bool(process_id)
+    assert records.duplicates.recent
     records.tick(1)
     assert (records.duplicates.recent, records.duplicates.rejects(handshake)) == ((), False)
 

@@ -24,6 +24,7 @@ def node_in(configuration: Configuration) -> Mock:
     placed = PlacedConfiguration(1, 1, configuration)
     node.status.return_value = Mock(placed=placed, leader="b", reason="", storage=Mock(failure=None))
     node.driver.core.placed = node.active_driver().core.committed_placed = placed
+    node.active_driver().replica.writes.awaits_version = False
     return node
 
 

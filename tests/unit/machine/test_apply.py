@@ -178,7 +178,7 @@ def test_configuration_is_applied_with_its_index(counter: Driver) -> None:
     ("kind", "data"),
     [
         (17, b""),
-        (EntryKind.VERSION, b"\x04"),  # the counter machine knows 3
+        (EntryKind.VERSION, b"\x06"),  # the counter machine knows 5
         (EntryKind.VERSION, b"\xc1"),
         (EntryKind.COMMANDS, b"\xc1"),
         (EntryKind.COMMANDS, b"\x90"),

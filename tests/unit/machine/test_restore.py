@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 from tests.support.counter_machine import CounterMachine
-from tests.support.encoding import payload_of
 from tests.support.legacy_member import LegacyMember
+from tests.support.old_entries import legacy_call
 from tests.support.state_machine_driver import Driver
 from tests.unit.machine.support import OLD
 
@@ -263,7 +263,7 @@ def test_restored_custom_state_machine_continues_after_the_revision_jump(tmp_pat
     found = restore(path, TypedMachine(Shop), NEW, wall_seconds=NOW)
     assert (found.keys, found.content_hash) == before.content
     new = Driver(path, TypedMachine(Shop))
-    payload = payload_of(call_of(Shop, Shop.add), ("tea",), {})
+    payload = legacy_call(call_of(Shop, Shop.add), ("tea",), {})
     result = new.command(payload)
     assert (result.revision, result.body) == (found.revision + 1, pack(found.revision + 1))
     new.close()

@@ -56,7 +56,7 @@ def test_new_watcher_is_notified_of_an_earlier_commit() -> None:
     assert [notice.index for notice in report(leader, "c", is_watched=True)] == [leader.core.last_index]
 
 
-def test_follower_that_reconnects_gets_no_notice_because_it_may_run_an_earlier_release() -> None:
+def test_follower_that_reconnects_gets_no_notice_until_it_asks_again() -> None:
     leader = watched_leader("c")
     leader.core.peer_disconnected(node_id("c"), leader.now)
     leader.core.peer_connected(node_id("c"), leader.now)

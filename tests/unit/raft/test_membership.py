@@ -241,14 +241,6 @@ def test_learner_that_caught_up_long_ago_gets_a_new_target(event: str) -> None:
     assert placed(solo) == "voters abcd, outgoing abc"
 
 
-def test_learner_of_an_earlier_release_is_promoted_on_its_log_alone() -> None:
-    solo = leading(learners="d")
-    write(solo)
-    solo.beat("b", "d", applied=None)
-    change(solo, "abcd")
-    assert placed(solo) == "voters abcd, outgoing abc"
-
-
 def test_member_that_cannot_serve_reports_no_applied_index() -> None:
     solo = Solo("b")
     solo.append("a", 1, (1, 1), 3, 1, 1)

@@ -60,11 +60,10 @@ def test_leader_that_cannot_commit_resigns_if_a_transfer_fails(acknowledged_by, 
     assert solo.core.role is Role.FOLLOWER
 
 
-@pytest.mark.parametrize("responding", ["b", "bc"])
-def test_leader_resigns_after_five_timeouts_beside_an_earlier_release(responding) -> None:
-    solo = stalled_leader(responding)
+def test_leader_that_has_resigned_campaigns_only_after_its_disk_has_recovered() -> None:
+    solo = stalled_leader("")
     for seconds, role in ((4.9, Role.LEADER), (0.2, Role.FOLLOWER)):
-        assert (stall(solo, seconds, **dict.fromkeys(responding)), solo.core.role) == ([], role)
+        assert (stall(solo, seconds, b=""), solo.core.role) == ([], role)
     assert (stall(solo, 5), solo.core.role) == ([], Role.FOLLOWER), "it must not campaign"
     while solo.waiting:
         solo.persist()

@@ -11,6 +11,7 @@ import pytest
 from tests.support.disk.fake_filesystem import SimulatedFiles
 from tests.support.member_parts import create_context, create_log_tail, create_state
 from tests.support.models.wal_model import frame, meta, open_wal
+from tests.support.old_entries import legacy_activation
 from tests.support.raft.cluster import CoreCluster, node_id
 from tests.support.state_machine_driver import Driver
 from tests.unit.runtime.support import bank
@@ -70,7 +71,7 @@ async def test_peer_that_needs_old_calls_gets_a_snapshot(
     driver = member.driver
     driver.version(2)
     if had_calls:
-        driver.apply([driver.entry(EntryKind.MACHINE, driver.machine.declaration(1))])
+        driver.apply([driver.entry(EntryKind.MACHINE, legacy_activation(driver.machine, 1))])
     for _ in range(5):
         driver.noop()
     driver.version(version)

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
+from tests.support.old_entries import legacy_activation
 
 from oarlock import Machine, MachineError, Table, command
 from oarlock.machine import Environment
@@ -37,7 +38,7 @@ class UpgradedMember(LocalMember):
     def _apply(self, kind, data):
         environment: Environment = self._environment
         if kind == EntryKind.VERSION and not environment.class_version:
-            super()._apply(EntryKind.MACHINE, self._machine.declaration(1))
+            super()._apply(EntryKind.MACHINE, legacy_activation(self._machine, 1))
             super()._apply(kind, data)
             self._settle()
             return self._run_round()

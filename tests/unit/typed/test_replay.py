@@ -10,8 +10,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from tests.support.encoding import payload_of
 from tests.support.legacy_member import LegacyMember
+from tests.support.old_entries import legacy_activation, legacy_call
 from tests.support.state_machine_driver import Driver
 
 import oarlock
@@ -94,7 +94,7 @@ def _notebook(note: Any, number: int) -> type[Machine]:
 def test_newer_class_produces_the_same_state_under_the_old_version() -> None:
     """A rolling update: one member runs the next class, which has gained a field and a parameter."""
     old, new = _notebook(Note, 1), _notebook(LongerNote, 2)
-    payload = payload_of(new._commands["write"], ("a", "text"), {"author": "ann"}, keyed=True)
+    payload = legacy_call(new._commands["write"], ("a", "text"), {"author": "ann"}, keyed=True)
     hashes = set()
     for machine in (old, new):
         with LegacyMember(old) as member:
@@ -178,9 +178,9 @@ def test_version_upgrade_records_the_origin_state_regardless_of_batching(tmp_pat
     def origin(name: str, size: int, by: int) -> tuple[int, str]:
         """Returns the origin of a member that applies `size` entries in each job."""
         driver = Driver(tmp_path / name, newer)
-        add = payload_of(newer.cls._commands["add"], (by,), {})
-        log = [driver.entry(EntryKind.MACHINE, newer.declaration(1)), driver.batch(add)]
-        log += [driver.entry(EntryKind.MACHINE, newer.declaration(2)), driver.batch(add)]
+        add = legacy_call(newer.cls._commands["add"], (by,), {})
+        log = [driver.entry(EntryKind.MACHINE, legacy_activation(newer, 1)), driver.batch(add)]
+        log += [driver.entry(EntryKind.MACHINE, legacy_activation(newer, 2)), driver.batch(add)]
         log = [msgspec.structs.replace(entry, index=index) for index, entry in enumerate(log, 1)]
         while rest := log[driver.environment.applied.index :]:
             driver.apply(rest[:size])

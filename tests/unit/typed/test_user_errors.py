@@ -8,7 +8,6 @@ from tests.support.raising_machine import NAMES, REJECTIONS, Raising, throw
 
 from oarlock import Index, Machine, MachineError, Rejected, Table, command
 from oarlock.testing import LocalMember
-from oarlock.typed import TypedMachine
 
 pytestmark = pytest.mark.parametrize("name", NAMES)
 
@@ -48,8 +47,6 @@ def test_a_migration_leaves_the_previous_version_active(name):
     with LocalMember(Raising) as member:
         assert raised_by(member.upgrade, Next) is MachineError
     with LegacyMember(Raising) as member:
-        with member.driver.environment.reader() as trees:
-            assert issubclass(raised_by(list, TypedMachine(Next).dry_run_migration(trees, 0)), Exception)
         assert raised_by(member.upgrade, Next) is None
         with member.read() as state:
             assert state.context.version == 1

@@ -20,7 +20,6 @@ from oarlock.api.http.errors import ApiError
 from oarlock.api.limits import Limits
 from oarlock.api.routing.base_app import CALLER_KEY
 from oarlock.cluster.token import generate_client_token
-from oarlock.cluster.versions import AUTH_SINCE
 from oarlock.machine import Result, Status
 from oarlock.machine.auth.permission_sizes import TOO_LARGE
 from oarlock.machine.auth.roles import own_permissions
@@ -37,11 +36,9 @@ from oarlock.machine.auth.tokens import (
 )
 from oarlock.machine.command import Command
 from oarlock.machine.permissions import Permissions
-from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.auth import ANONYMOUS, CLUSTER, Caller, audit
-from oarlock.service.consensus import check_version
 from oarlock.service.errors import error_for
 from oarlock.service.long_operations import share_loop
 from oarlock.service.users import TOKENS_PER_WRITE_STEP
@@ -134,9 +131,6 @@ class TokenAdmin:
 
     async def _commit_change(self, change: AuthChange, caller: Caller, usage: RequestUsage | None = None) -> Result:
         """A change without `usage`, such as a revocation, does not wait for admission."""
-        if self._node.environment.cluster_version < AUTH_SINCE:  # The peer port also serves a member that is starting.
-            await self._node.clients.wait(Kind.CALL, self._limits.request_seconds)
-        check_version(self._node)
         command = Command(encode_change(change), by=caller.number, of_access=True)
         seconds = self._limits.request_seconds
         return await with_timeout(self._node.propose_command(command, grows=False, usage=usage), seconds, "the change")

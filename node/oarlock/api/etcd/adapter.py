@@ -31,7 +31,7 @@ from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.memory import REQUEST_COPIES, out_of_memory
 from oarlock.runtime.sharing.usage import CALL_BYTES
 from oarlock.service.auth import ANONYMOUS, Authenticator, Caller, check_certificate, unknown_certificate
-from oarlock.service.consensus import Consensus, check_large_request
+from oarlock.service.consensus import Consensus
 from oarlock.service.kv.first_revision import FirstRevision
 from oarlock.service.long_operations import Disconnected, run_steps, share_loop
 from oarlock.service.store import Store
@@ -144,8 +144,6 @@ class EtcdAdapter:
             if not self.node.leader and _kind_of(procedure, request) is Kind.STALE_READ:
                 raise no_leader()  # The state may be older than a revision that this member has already reported.
             await self._first_revision.create()
-        if rpc.usage.request_bytes > DEFAULT_REQUEST_BYTES and procedure.writes:
-            check_large_request(self.node)
         rpc.has_handler = True
         return await procedure.handler(rpc, request)
 

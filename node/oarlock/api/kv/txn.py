@@ -25,7 +25,6 @@ from oarlock.kv import KeyValue
 from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
-from oarlock.service.consensus import check_large_request
 from oarlock.service.context import RequestContext
 from oarlock.service.kv.batches import check_batch
 from oarlock.service.long_operations import Steps, collect, complete, run_steps
@@ -98,9 +97,6 @@ class TxnRoutes:
             plan = complete(self._plan(body, context))
         else:
             plan = await run_steps(scheduler, context.usage, self._plan(body, context))
-        # An idempotency record must hold the whole result, which includes the IDs of new leases.
-        if plan.payload and plan.steps + plan.new_leases > DEFAULT_TXN_OPERATIONS:
-            check_large_request(self._app.node)
         with await self._transactions.run(context, plan, disconnect_of(request.receive)) as finished:
             result, reads = finished.result, await self._encode_reads(finished, context.usage)
         encoded = collect(_result_json(step, reads) for step in result.branch.steps)

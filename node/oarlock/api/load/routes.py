@@ -19,7 +19,7 @@ from oarlock.api.load.response import load_response
 from oarlock.api.overview.peer_poller import MAX_RESPONSE_BYTES, fetch_status, peers_of
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.route import Route, Success, json_of, query_parameter
-from oarlock.peers.client import PeerLacksRoute, PeerUnreachable
+from oarlock.peers.client import PeerUnreachable
 from oarlock.raft.types import Member
 from oarlock.runtime.errors import stopping
 from oarlock.runtime.node import Node
@@ -62,11 +62,8 @@ async def _peer_report(node: Node, peer: Member, seconds: int) -> LoadReport | s
     """Returns the peer's report, or the reason why it is not available."""
     try:
         async with asyncio.timeout(PEER_SECONDS):
-            address, status = await fetch_status(node, peer)
-            try:
-                body = await node.transport.client.get(address, f"{REPORT_PATH}?seconds={seconds}", MAX_RESPONSE_BYTES)
-            except PeerLacksRoute:
-                return f"it runs version {status.version}, which does not record its load; upgrade it"
+            address, _ = await fetch_status(node, peer)
+            body = await node.transport.client.get(address, f"{REPORT_PATH}?seconds={seconds}", MAX_RESPONSE_BYTES)
         return msgspec.json.decode(body, type=LoadReport)
     except TimeoutError:
         return f"no response within {PEER_SECONDS} s"

@@ -112,8 +112,6 @@ def _sample(before: Observation | None, observation: Observation, seconds: float
 def _write_rate(before: Observation, observation: Observation, seconds: float) -> float | None:
     """Returns the write rate between two observations, in revisions per second.
 
-    The revision is used because every Oarlock release reports it, so the rate is also available for older members.
-
     The rate is 0 if neither observation has a leader, and None if only one of them has a leader. Revisions are not
     compared without a leader, because the member with the highest revision could still be catching up. Its rising
     revision would be mistaken for new writes.

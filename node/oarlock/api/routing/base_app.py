@@ -39,7 +39,6 @@ from oarlock.api.http.request_values import NO_PARAMETERS, parse_query
 from oarlock.api.limits import Limits
 from oarlock.api.routing.dispatch import Endpoint, Request
 from oarlock.api.routing.route import QueryCheck
-from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.runtime.node import Node
@@ -52,7 +51,7 @@ from oarlock.service.auth import (
     is_invalidated,
     unknown_certificate,
 )
-from oarlock.service.consensus import Consensus, check_large_request
+from oarlock.service.consensus import Consensus
 from oarlock.service.errors import UNKNOWN_TOKEN
 from oarlock.service.long_operations import Disconnected, share_loop
 
@@ -212,8 +211,6 @@ class RawApp:
         if len(body) > SMALL_BODY_BYTES:
             if usage.upload is not None:  # An admitted burst must not time out behind its own writes.
                 usage.restart_timeout = self.deadlines.restart
-            if len(body) > DEFAULT_REQUEST_BYTES:
-                check_large_request(self.node)
             await share_loop(self.node.scheduler, usage)
         if not body and b"upgrade" in headers:
             # uvicorn's own protocol loses the body of a request that has an Upgrade header. BoundedProtocol removes

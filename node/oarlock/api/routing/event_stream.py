@@ -65,8 +65,7 @@ def heartbeat_of(headers: Mapping[bytes, bytes]) -> int | None:
     to a request that is waiting for a lock or an election.
 
     Without heartbeats, a client cannot distinguish a member that has nothing to send from an unresponsive member.
-    Proxies also close silent connections. The interval is sent in a header because older members reject unknown query
-    parameters.
+    Proxies also close silent connections.
     """
     header = headers.get(HEARTBEAT)
     if header is None:

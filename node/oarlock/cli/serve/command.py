@@ -87,6 +87,7 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
     from oarlock.runtime.host.injected_dependencies import Host
     from oarlock.runtime.memory_sizes import is_scarce
     from oarlock.runtime.node import Node
+    from oarlock.runtime.startup.upgrade_check import UpgradeRefused
     from oarlock.storage.errors import StorageError
     from oarlock.version import __version__
 
@@ -118,6 +119,9 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
         policies = TlsPolicies.of(configuration.modes, lambda: present.now)
     try:
         node = await Node.start(settings, machine, _end_process, host, user_threads)
+    except UpgradeRefused as e:
+        listeners.close()
+        raise CommandError(str(e)) from None
     except (StorageError, OSError) as e:
         listeners.close()
         raise CommandError(f"the data directory {settings.data_dir} cannot be used: {e}") from None

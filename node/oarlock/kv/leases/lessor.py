@@ -73,8 +73,7 @@ class Renew(Struct, frozen=True, array_like=True, tag=1, gc=False):
     """A keepalive request. Returns OK with the lease's full TTL in milliseconds, or LEASE_NOT_FOUND.
 
     If `name` is set, the request renews the lease that holds the lock `name`. The holder must have the fencing token
-    `token`. The result is then OK with the TTL and the lease ID, or STALE_FENCE. A leader of an older release ignores
-    the fields `name` and `token`. It responds with LEASE_NOT_FOUND, because `lease` is 0 in such a request.
+    `token`. The result is then OK with the TTL and the lease ID, or STALE_FENCE.
     """
 
     lease: int

@@ -18,7 +18,6 @@ from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState, RequestError, no_leader, stopping
 from oarlock.runtime.lifecycle.client_lifecycle import (
     ACTIONS,
-    ACTIVATION_SECONDS,
     DISCOVERY_SECONDS,
     ELECTION_TIMEOUTS,
     REJECT,
@@ -48,7 +47,6 @@ class ClientGate:
         self.on_change: list[Callable[[], None]] = []  # These callbacks run when the phase may have changed.
         self._lifecycle, self._drain, self._loop = lifecycle, drain, asyncio.get_running_loop()
         self._joined_since: float | None = None  # The start time of the driver that has caught up with its leader.
-        self._version_deadline: float | None = None
         self._waiting: dict[Kind, dict[asyncio.Future[None], None]] = {kind: {} for kind in Kind}
         self._poll: asyncio.TimerHandle | None = None
 
@@ -91,19 +89,6 @@ class ClientGate:
         phase = self.phase()
         return self._error(phase, kind) if ACTIONS[phase][kind] is REJECT else None
 
-    def is_version_pending(self) -> bool:
-        """Returns True while the leader is about to activate a cluster version, which a request may need.
-
-        An activation can be stuck, for example on a full disk, so this lasts for at most `ACTIVATION_SECONDS`.
-        """
-        driver = self._lifecycle.driver
-        if driver is None or not driver.replica.expects_version:
-            self._version_deadline = None
-            return False
-        if self._version_deadline is None:
-            self._version_deadline = driver.now() + ACTIVATION_SECONDS
-        return driver.now() < self._version_deadline
-
     def _release(self) -> None:
         if self._lifecycle.driver is not None:
             self._lifecycle.driver.apply_now()
@@ -133,7 +118,7 @@ class ClientGate:
         if not driver.core.leader:
             return self._phase_without_leader(driver)
         if self._joined_since != driver.started_at:
-            if self._lifecycle.auth.state is UNKNOWN or _is_catching_up(driver) or self.is_version_pending():
+            if self._lifecycle.auth.state is UNKNOWN or _is_catching_up(driver):
                 return Phase.JOINING
             self._joined_since = driver.started_at
         return Phase.SERVING

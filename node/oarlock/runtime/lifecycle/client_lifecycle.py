@@ -13,7 +13,6 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import Final
 
-ACTIVATION_SECONDS: Final = 2.5  # A leader normally activates a pending cluster version well within this time.
 DISCOVERY_SECONDS: Final = 0.5  # A running leader normally reaches a restarted member within this time.
 ELECTION_TIMEOUTS: Final = 3  # After this many election timeouts without a leader, the member reports that it has none.
 NO_LEADER_SECONDS: Final = 6.0  # After this long without a leader, the watches and live queries of /v1 end.
@@ -21,7 +20,7 @@ NO_LEADER_SECONDS: Final = 6.0  # After this long without a leader, the watches 
 
 class Phase(Enum):
     LOADING = auto()  # The member is reading and applying its log, or is new and is receiving the data.
-    JOINING = auto()  # The member has just started, and is finding its leader, catching up or awaiting a version.
+    JOINING = auto()  # The member has just started, and is finding its leader or catching up.
     ALONE = auto()  # The member has found no leader since it started.
     SERVING = auto()
     ELECTING = auto()  # The member lost its leader a moment ago, which also happens in a leadership transfer.

@@ -1,7 +1,8 @@
 """Replaces the state of a member that has diverged because of a bug in a user-defined state machine.
 
 When a new version of the state machine class becomes active, each member records its state hash. If a member's hash at
-that point differs from the leader's, the member installs the leader's snapshot.
+that point differs from the leader's, the member installs the leader's snapshot. Below cluster version 3, that happens
+before the activation (see `custom/old_states.py`).
 
     leader                                     member
       | <-- Report(hash at the activation) ----- |
@@ -20,7 +21,6 @@ from contextlib import suppress
 from oarlock.base.event_logging import log
 from oarlock.peers.messages import TakeState
 from oarlock.raft.errors import Busy
-from oarlock.raft.state import Role
 from oarlock.raft.types import EntryKind, NodeId, SnapshotMeta
 from oarlock.runtime.context import Context
 from oarlock.runtime.log_tail import LogTail
@@ -50,10 +50,9 @@ class DivergenceRepair:
         self._offered_from: int | None = None  # on the leader, the lowest index that an offered snapshot may have
         self._not_before = 0.0
 
-    def offer(self) -> None:
+    def offer(self, diverged: list[NodeId]) -> None:
         """On the leader, offers a snapshot to the members that must replace their state. Called once a second."""
         replica, snapshots, core = self._replica, self._snapshots, self._replica.core
-        diverged = replica.reports.peers_with_other_origin if core.role is Role.LEADER else []
         peers = [peer for peer in diverged if not snapshots.is_serving(peer)]
         now, newest = self._context.now(), snapshots.newest
         if not peers or now < self._not_before:

@@ -76,15 +76,9 @@ def list_sources(
     return [*own, *([] if log_start else [Source()]), *(Source(condition.sender) for condition in intact)]
 
 
-def fitter_voters(
-    own: Fitness, voters: Iterable[NodeId], peers: Mapping[NodeId, StateCondition], *, has_waited: bool
-) -> list[NodeId]:
-    """Returns the best of the voters that should lead instead of this member.
-
-    An earlier release does not report its condition, and counts as intact once this member `has_waited` for reports.
-    """
-    unknown = Fitness.INTACT if has_waited else own
-    fitness = {voter: peers[voter].fitness if voter in peers else unknown for voter in voters}
+def fitter_voters(own: Fitness, voters: Iterable[NodeId], peers: Mapping[NodeId, StateCondition]) -> list[NodeId]:
+    """Returns the best of the voters that have reported their condition, and should lead instead of this member."""
+    fitness = {voter: peers[voter].fitness for voter in voters if voter in peers}
     return [voter for voter, value in fitness.items() if own > value == min(fitness.values())]
 
 
@@ -180,15 +174,15 @@ class StateRepair:
                 integrity.is_out_of_service and bool(voters) and self._timeouts_since(led_at) < ABSTAIN_TIMEOUTS
             )
             if core.role is Role.LEADER and now >= self._handover_not_before:
-                self._hand_over(has_waited=has_waited)
+                self._hand_over()
             context.wake()
             await asyncio.sleep(TICK_SECONDS)
         core.abstain(False)
 
-    def _hand_over(self, *, has_waited: bool) -> None:
+    def _hand_over(self) -> None:
         core, now = self._replica.core, self._context.now()
         responding = [m.id for m in core.placed.configuration.voters if core.contacts().get(m.id)]
-        fitter = fitter_voters(self._fitness, responding, self._peers(), has_waited=has_waited)
+        fitter = fitter_voters(self._fitness, responding, self._peers())
         peers = [
             (p.id, p.match, None if p.contact_at is None else now - p.contact_at, p.is_impaired)
             for p in core.peers.values()

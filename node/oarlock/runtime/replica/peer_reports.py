@@ -66,7 +66,7 @@ class PeerReports:
             return
         self._send_report(now)
         if self.states_alike and now - self._compared_at > REPORT_VALID_SECONDS:
-            self.states_alike = None  # An older leader sends no results, so a mismatch would go unnoticed here.
+            self.states_alike = None  # Without results from the leader, a mismatch would go unnoticed here.
 
     def _send_report(self, now: float) -> None:
         self._reported_at = now
@@ -87,7 +87,7 @@ class PeerReports:
         )
 
     def damage_report(self, peer: NodeId) -> Report:
-        """Returns a report that asks `peer` for its condition. An earlier release takes it for an ordinary report."""
+        """Returns a report that asks `peer` for its condition."""
         return Report(
             self._core.node_id,
             peer,

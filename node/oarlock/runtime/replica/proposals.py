@@ -34,6 +34,7 @@ from oarlock.runtime.errors import (
     overloaded,
     stopping,
     unknown_outcome,
+    version_not_active,
 )
 from oarlock.runtime.replica.clock_comparison import COMPARISON_SECONDS
 from oarlock.runtime.replica.forwarding import (
@@ -68,6 +69,7 @@ class Proposals:
     ) -> None:
         """On the leader, `queue_leader_request` is called for each leader-only request, such as a keepalive."""
         self.draining = False  # New commands are rejected while this is set.
+        self.awaits_version = True  # Commands stay queued, because the cluster version is too old for this release.
         self.is_stalled = False  # This member cannot apply entries, because its state is damaged.
         self.needs_trial = False  # The state is damaged, so the leader's queue is emptied by `take`.
         self.in_flight_bytes = 0
@@ -131,7 +133,7 @@ class Proposals:
         return self.in_flight_bytes + len(command.payload) + COMMAND_OVERHEAD_BYTES <= self._limits.in_flight_bytes
 
     def _limit_for(self, waiter: Waiter, is_leader_request: bool) -> int:
-        """Forwarded writes get up to twice the limit, as a member of release 0.4.0 passes a rejection to its client."""
+        """Forwarded writes get up to twice the limit, because their senders have already admitted them."""
         if isinstance(waiter, ForwardSlot) and not is_leader_request:
             return min(2 * self._limits.in_flight_bytes, self._limits.forwarded_bytes)
         is_doubled = isinstance(waiter, ForwardSlot) or (is_leader_request and self._core.role is Role.LEADER)
@@ -179,10 +181,11 @@ class Proposals:
         """Whether a leader can take the queued commands now.
 
         On a follower, this is true if the leader is known and reachable. On the leader, it is true unless a leadership
-        transfer is in progress. After a pause of this member, the leader must first be confirmed.
+        transfer is in progress. After a pause of this member, the leader must first be confirmed. A new cluster, or one
+        with old data, must first activate its version (safety rule 34, mixed versions).
         """
         core = self._core
-        if self._pause.holds_writes:
+        if self._pause.holds_writes or self.awaits_version:
             return False
         if core.role is Role.LEADER:
             return not core.transferring
@@ -572,6 +575,8 @@ class Proposals:
 
     def timeout_error(self) -> RequestError:
         """Returns the error for a write that has waited too long to be proposed or forwarded."""
+        if self.awaits_version and self._core.leader:
+            return version_not_active()
         if self.has_leader or (self._leader_is_full and self._core.leader == self._unreachable_leader):
             return overloaded("this write waited too long for earlier writes to be applied; retry at a lower rate")
         return no_leader()

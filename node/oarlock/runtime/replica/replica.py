@@ -8,21 +8,18 @@ in `IterationWork.results`, `rejections` or `readable`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Sequence
 
-import msgspec
-
-from oarlock.cluster.versions import initial_held_version
+from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.machine.applied_metadata import Applied
 from oarlock.machine.command import Result
 from oarlock.peers.messages import Compared, Diverged, Forward, ForwardReply, PeerMessage, Report, TakeState
 from oarlock.raft.core import Core
-from oarlock.raft.errors import Busy, NotLeader
 from oarlock.raft.messages import CommitNotice
 from oarlock.raft.state import Role
-from oarlock.raft.types import Entry, EntryKind, Member, NodeId, SnapshotMeta
+from oarlock.raft.types import Entry, Member, NodeId, SnapshotMeta
 from oarlock.runtime.errors import RequestError, no_leader, stopping
+from oarlock.runtime.replica.cluster_version import ClusterVersion, MemberVersions
 from oarlock.runtime.replica.forwarding import PendingWrite, unpack
 from oarlock.runtime.replica.outputs import Outputs
 from oarlock.runtime.replica.pause_recovery import PauseRecovery
@@ -32,15 +29,6 @@ from oarlock.runtime.replica.reads import PendingLeaderRequest, Reads
 from oarlock.runtime.replica.types import IterationWork, ReplicaLimits, Waiter
 
 _RUNTIME_MESSAGES = frozenset({Forward, ForwardReply, Report, Compared, Diverged, TakeState})
-
-
-class MemberVersions(NamedTuple):
-    """The versions that a member supports. The defaults stand for a member that has not announced any."""
-
-    cluster_version: int = 0
-    class_version: int = 0
-    holds: bool = False  # whether the member keeps the cluster version from rising
-    holds_class: bool = False  # whether the member keeps the class version from rising
 
 
 class Replica:
@@ -61,21 +49,6 @@ class Replica:
         self.limits = limits or ReplicaLimits()
         self._wall_ms, self._may_have_expired_tokens = wall_ms, may_have_expired_tokens
         self.last_index_at_start = core.last_index
-        self.cluster_version = 0
-        self.supported_version = 1
-        self.holds_version = False  # whether this member keeps the cluster version from rising
-        self.holds_class_version = False  # whether this member keeps the class version from rising
-        self.executes_since = 0  # see `StateMachine.executes_since`
-        # Versions of a custom state machine class: the one that this member runs, and the one that is active.
-        self.class_version = self.active_class_version = 0
-        # on the leader, a class version that is not active yet although every member runs it and none holds it
-        self.pending_class_version = 0
-        # On the leader, this lists the members whose state hashes are not known to match, which delays
-        # `executes_since`.
-        self.unmatched: list[NodeId] = []
-        self.legacy_migration = True  # whether every member would run the migration to `pending_class_version` itself
-        self.dry_run_class_version = 0  # the class version whose trial migration succeeded on this member
-        self.declaration: Callable[[int], bytes] = msgspec.msgpack.encode  # encodes the entry for a class version
         self.peer_versions: dict[NodeId, MemberVersions] = {}
         self.outputs = Outputs()
         self.reject_leader_request: Callable[[PendingWrite | Forward, RequestError], None] = lambda request, error: None
@@ -86,6 +59,7 @@ class Replica:
         self.core = core
         self.applied_index = core.applied_index
         self.reports = PeerReports(core, self.outputs, self.limits.report_seconds, now, self._wall_ms)
+        self.version = ClusterVersion(core, self.peer_versions)
         self._reads = Reads(core, self.limits.waiting_reads, first_number)
         self.pause = PauseRecovery(core, self._reads)
         self.writes = Proposals(
@@ -101,7 +75,6 @@ class Replica:
         self._ticked_at = now
         self._busy_tick_seconds = min(self.limits.report_seconds, core.options.election_timeout_seconds / 4)
         self._check_seconds = min(self.limits.check_seconds, self._busy_tick_seconds / 2)
-        self._proposed = {EntryKind.VERSION: (0, 0), EntryKind.MACHINE: (0, 0)}  # (term, version)
 
     def participant(self, node_id: NodeId) -> Member | None:
         """Looks up `node_id` among the voters, learners and outgoing voters of the latest configuration."""
@@ -163,15 +136,15 @@ class Replica:
             ):
                 self.outputs.reject(waiter, e)
 
-    def note_version(
-        self, peer: NodeId, version: int, class_version: int = 0, *, holds: bool = False, holds_class: bool = False
-    ) -> None:
-        """Records the highest cluster version that `peer` supports and the version of its state machine class.
-
-        Both come from the peer's handshake. See safety rule 34 (mixed versions).
-        """
-        remember(self.peer_versions, peer, MemberVersions(version, class_version, holds, holds_class))
+    def note_version(self, peer: NodeId, versions: MemberVersions) -> None:
+        """Records the versions in a peer's handshake. See safety rule 34 (mixed versions)."""
+        remember(self.peer_versions, peer, versions)
         self.writes.mark_reachable(peer)
+
+    def set_cluster_version(self, active: int) -> None:
+        """Records the cluster version of the applied state."""
+        self.version.active = active
+        self.writes.awaits_version = active < OLDEST_SERVED_VERSION
 
     def connected(self, peer: NodeId, now: float) -> None:
         """Records that the streams to and from `peer` are both open."""
@@ -203,8 +176,8 @@ class Replica:
         self._reads.repeat_overdue(now, self.core.options.election_timeout_seconds / 2, self.limits.undecided_seconds)
         error = no_leader("the leader is not responding to this member; try again, or use another member")
         self._expire_reads(now, self.limits.undecided_seconds, error)
-        if self.core.role is Role.LEADER and not self.writes.is_stalled:
-            self._raise_versions(now)
+        if not self.writes.is_stalled:
+            self.version.raise_if_allowed(now)
         self.reports.tick(now)
         return True
 
@@ -286,105 +259,3 @@ class Replica:
         if self.outputs.outbox and self.core.role is Role.LEADER:
             self.outputs.announce_commit(self.core.term, self.core.commit_index)
         return self.outputs.take_all(ready)
-
-    # -- versions ---------------------------------------------------------------------------------------------------
-
-    @property
-    def version_holders(self) -> list[NodeId]:
-        """The members that hold back a cluster version which this member supports."""
-        if self.cluster_version >= self.supported_version:
-            return []
-        return [member for member, versions in self._member_versions().items() if versions.holds]
-
-    @property
-    def expects_version(self) -> bool:
-        """True if no known member keeps the leader from activating a higher cluster version.
-
-        A member that has not announced its versions is assumed to be old, except in a new cluster.
-        """
-        if self.cluster_version >= self.supported_version:
-            return False
-        if not self.cluster_version:
-            return all(versions.cluster_version for versions in self.peer_versions.values())
-        members = self._member_versions().values()
-        return all(versions.cluster_version > self.cluster_version and not versions.holds for versions in members)
-
-    @property
-    def class_version_holders(self) -> list[NodeId]:
-        """The members that hold back the class version which this member runs.
-
-        The first version of a new cluster is never held, because there is no version to return to.
-        """
-        if not 0 < self.active_class_version < self.class_version:
-            return []
-        return [member for member, versions in self._member_versions().items() if versions.holds_class]
-
-    def _member_versions(self) -> dict[NodeId, MemberVersions]:
-        configuration = self.core.placed.configuration
-        own = MemberVersions(self.supported_version, self.class_version, self.holds_version, self.holds_class_version)
-        return {
-            member: own if member == self.core.node_id else self.peer_versions.get(member, MemberVersions())
-            for member in configuration.member_ids
-        }
-
-    def _raise_versions(self, now: float) -> None:
-        """Activates a newer version of the cluster or of the state machine class once all members support it.
-
-        Members report the versions that they support in their handshakes. See safety rule 34 (mixed versions).
-        """
-        core = self.core
-        if not core.noop_committed:
-            return
-        members = self._member_versions()
-        lowest = min((versions.cluster_version for versions in members.values()), default=0)
-        lowest_class = min((versions.class_version for versions in members.values()), default=0)
-        if lowest_class > self.active_class_version and any(versions.holds_class for versions in members.values()):
-            # Only a new cluster ignores the hold. A leader that is still replaying may not know the active version yet.
-            is_new_cluster = not self.active_class_version and core.term_at(self.applied_index) == core.term
-            lowest_class = lowest_class if is_new_cluster else 0
-        if self.version_holders:
-            if core.term_at(self.applied_index) != core.term:
-                return  # The entry with the active version may not be applied yet.
-            initial = initial_held_version(is_custom_machine=bool(self.executes_since))
-            lowest = min(lowest, self.cluster_version or initial)
-        # A leader can activate only the class version that it runs. If some member runs an older version, nothing is
-        # activated. That changes when the member is upgraded, or when a member with the older version becomes leader.
-        self.pending_class_version = (
-            lowest_class if self.active_class_version < lowest_class == self.class_version else 0
-        )
-        can_execute = 0 < self.executes_since <= lowest
-        self.unmatched = []
-        if can_execute and self.cluster_version < self.executes_since and not self._states_match(members):
-            lowest = self.executes_since - 1
-        if lowest > self.cluster_version:
-            self._propose_version(EntryKind.VERSION, lowest, msgspec.msgpack.encode, now)
-        # Once the leader executes commands, it also activates class versions by executing their migrations. If all
-        # members support that mode but it is not active yet, a new class version is postponed until it is. The
-        # exception is a class version that is needed to repair diverged states.
-        self.legacy_migration = not self.writes.executes and (not can_execute or bool(self.reports.finding.differing))
-        dry_run_passed = not self.active_class_version or self.dry_run_class_version == self.pending_class_version
-        if self.pending_class_version and self.legacy_migration and dry_run_passed:
-            self._propose_version(EntryKind.MACHINE, self.pending_class_version, self.declaration, now)
-
-    def _states_match(self, member_ids: Iterable[NodeId]) -> bool:
-        """Returns True if every member is known to have the same state hash as this leader.
-
-        The leader checks this before it activates cluster version 3. In that version, only the leader executes
-        commands. Followers receive only the rows that a command changed. If a follower's state already differed from
-        the leader's, that difference would never be repaired.
-        """
-        if self.core.term_at(self.applied_index) != self.core.term:
-            return False
-        self.unmatched = [
-            member for member in member_ids if self.active_class_version and not self.reports.matches(member)
-        ]
-        return not self.unmatched
-
-    def _propose_version(self, kind: EntryKind, version: int, encode: Callable[[int], bytes], now: float) -> None:
-        if (self.core.term, version) <= self._proposed[kind]:
-            return
-        try:
-            self.core.propose(encode(version), now, kind)
-            self._proposed[kind] = (self.core.term, version)
-        except (Busy, NotLeader):
-            return

@@ -8,11 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+import msgspec
+
+from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.machine.errors import StateDamaged
 from oarlock.raft.configurations import NOTHING_PLACED, Configurations, placed_in
-from oarlock.raft.types import Entry, HardState, PlacedConfiguration
+from oarlock.raft.types import Entry, EntryKind, HardState, PlacedConfiguration
 from oarlock.runtime.errors import disabled_by
 from oarlock.runtime.startup import restore_staging
 from oarlock.runtime.startup.opened_log import Base, entries_after, open_log
@@ -38,6 +41,7 @@ class LogSummary:
     committed_index: int = 0  # the index of the first of `configurations`, or 0 if it is not known to be committed
     failure: str | None = None  # why the log cannot be read
     outdated: bool = False  # whether a newer version is needed to read the log
+    cluster_version: int = 0  # Only `peek_log_summary` sets it, and to at most OLDEST_SERVED_VERSION.
 
 
 def read_log_summary(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[], bytes]) -> LogSummary:
@@ -77,7 +81,17 @@ def peek_log_summary(directory: DataDirectory) -> LogSummary:
     log = log_scan.recovered
     if log.marker is not None and (snapshot is None or snapshot.index < log.marker.index):
         snapshot = log.marker
-    return summarize_log(snapshot, log.hard_state, entries_after(snapshot, log.entries))
+    entries = entries_after(snapshot, log.entries)
+    return replace(summarize_log(snapshot, log.hard_state, entries), cluster_version=_stored_version(snapshot, entries))
+
+
+def _stored_version(snapshot: Base | None, entries: Sequence[Entry]) -> int:
+    """Stops at OLDEST_SERVED_VERSION, because a long log is read from disk."""
+    version = snapshot.cluster_version if snapshot is not None else 0
+    raised = (msgspec.msgpack.decode(entry.data, type=int) for entry in entries if entry.kind == EntryKind.VERSION)
+    while version < OLDEST_SERVED_VERSION and (higher := next(raised, None)) is not None:
+        version = higher
+    return min(version, OLDEST_SERVED_VERSION)
 
 
 def _salvage_configurations(directory: DataDirectory, snapshot: Base | None) -> tuple[PlacedConfiguration, ...]:

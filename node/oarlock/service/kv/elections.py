@@ -10,7 +10,7 @@ from typing import Final, Protocol
 from oarlock.kv.commands import Hold, encode, result_number
 from oarlock.runtime.errors import RequestError, no_leader
 from oarlock.service.auth import check_still_valid, with_current_permissions
-from oarlock.service.consensus import Consensus, check_version
+from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import ServiceError, check_ok
@@ -48,7 +48,6 @@ class Elections:
     async def proclaim(self, context: RequestContext, name: bytes, token: int, value: bytes) -> LockResult:
         """Changes the value that the election's leader publishes, without giving up leadership."""
         context.caller.check_lock(name)
-        check_version(self._node)
         result = check_ok(await self._consensus.propose(context, encode(Hold(name, token, 0, value)), grows=True))
         return LockResult(True, token, result_number(result.body), result.revision)
 
@@ -70,7 +69,6 @@ class Elections:
         Once `observer.start` has been called, errors are passed to `observer.fail` instead of being raised.
         """
         context.caller.check_view_lock(name)
-        check_version(self._node)
         await self._consensus.read_barrier()
         observer.start()
         interval = min(heartbeat_seconds or PROGRESS_SECONDS, PROGRESS_SECONDS)

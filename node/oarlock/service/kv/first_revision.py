@@ -1,6 +1,6 @@
 """Prepares the store for etcd's clients, which treat revision 0 as "the latest revision".
 
-These clients need cluster version 4. Because 0 has that special meaning, they must never see the store at revision 0.
+Because 0 has that special meaning, they must never see the store at revision 0.
 If the store is still at revision 0 when such a client sends a request, the member first raises the revision to 1,
 without a watch event. If no etcd client ever uses the cluster, the store stays at revision 0 until the first write.
 
@@ -11,10 +11,9 @@ catch up before it serves these clients.
 
 from __future__ import annotations
 
-from oarlock.cluster.versions import RANGES_SINCE
 from oarlock.kv.commands import Begin, encode
 from oarlock.service.consensus import Consensus
-from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError, check_ok
+from oarlock.service.errors import check_ok
 
 
 class FirstRevision:
@@ -26,13 +25,12 @@ class FirstRevision:
     def exists(self) -> bool:
         """True if this member is ready to serve etcd's clients.
 
-        That requires cluster version 4 and a store revision of at least 1. After a restart, the member must also be
-        back at the highest revision that it had reported to clients.
+        That requires a store revision of at least 1. After a restart, the member must also be back at
+        the highest revision that it had reported to clients.
         """
         driver = self._node.driver
         return (
             driver is not None
-            and driver.environment.cluster_version >= RANGES_SINCE
             and driver.environment.revision > 0
             and (self._has_passed_barrier or self._has_caught_up_without_leader)
         )
@@ -54,11 +52,9 @@ class FirstRevision:
     def is_due(self) -> bool:
         """True if `create` still has to run before this member can serve etcd's clients.
 
-        Once cluster version 4 is active, `create` is needed in two cases: the store is still at revision 0, or this
-        member has not caught up since its restart.
+        That is the case if the store is still at revision 0, or if this member has not caught up since its restart.
         """
-        driver = self._node.driver
-        return driver is not None and driver.environment.cluster_version >= RANGES_SINCE and not self.exists
+        return self._node.driver is not None and not self.exists
 
     async def catch_up(self) -> None:
         """After a restart, waits until this member is back at the highest revision that it had reported to clients."""
@@ -67,19 +63,10 @@ class FirstRevision:
             self._has_passed_barrier = True
 
     async def create(self) -> None:
-        """Prepares this member for etcd's clients: catches up with the leader, and moves a store at revision 0 to 1.
-
-        See safety rule 34 (mixed versions).
-        """
+        """Prepares this member for etcd's clients: catches up with the leader, and moves a store at revision 0 to 1."""
         node, consensus = self._node, self._consensus
         await consensus.read_barrier()
         self._has_passed_barrier = True
-        if node.environment.cluster_version < RANGES_SINCE:
-            message = (
-                f"etcd's API needs cluster version {RANGES_SINCE}, which becomes active when every member"
-                " supports it; upgrade the remaining members, and then retry"
-            )
-            raise ServiceError("version_not_in_force", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
         if node.revision == 0:
             result = check_ok(await consensus.deadlines.wait(node.propose(encode(Begin()), grows=False)))
             await consensus.wait_for_revision(result.revision)

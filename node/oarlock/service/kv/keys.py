@@ -35,7 +35,7 @@ from oarlock.machine.auth.tokens import AuthState
 from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.runtime.sharing.write_admission import RANGE_STEPS
 from oarlock.service.auth import Caller, check_still_valid
-from oarlock.service.consensus import Consensus, check_version, fenced, idempotency_of
+from oarlock.service.consensus import Consensus, fenced, idempotency_of
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import PreconditionFailed, check_ok, error_for, revision_error
 from oarlock.service.long_operations import WaitForDisconnect, WaitingClient, share_loop
@@ -75,7 +75,6 @@ class Keys:
             payload = encode_put(key, value, conditions.if_match, conditions.create_only)
             retry_key, digest = idempotency_of(context, payload) if context.idempotency_key else ("", b"")
             return PreparedWrite(payload, retry_key, digest, caller.number, partial(put_result, key))
-        check_version(self._node)
         lease = lease or LeaseOption()
 
         def command(lease_id: int) -> bytes:
@@ -166,7 +165,6 @@ class Keys:
             if missing_ok and result.status == Status.NOT_FOUND:
                 return DeleteResult(0, result.revision)
             return DeleteResult(1, check_ok(result).revision)
-        check_version(self._node)
         command = encode(_transaction(conditions, DeleteKeys(key)))
         result = check_ok(await self._consensus.propose(context, command, grows=False))
         succeeded, number = numbers_of(result.body)
@@ -178,7 +176,6 @@ class Keys:
     async def delete_prefix(self, context: RequestContext, prefix: bytes) -> DeleteResult:
         context.usage.key, context.usage.write_steps = prefix, RANGE_STEPS
         context.caller.check_write_prefix(prefix)
-        check_version(self._node)
         await check_keeps_lock(self._consensus, context, [DeleteRange(prefix, end_of_prefix(prefix))])
         command = encode(Txn((), (DeleteKeys(prefix, prefix=True),)))
         result = check_ok(await self._consensus.propose(context, command, grows=False))

@@ -13,7 +13,7 @@ from oarlock.kv.leases.lessor import Renew, TimeLeft, encode_lease_request
 from oarlock.machine import Result, Status, Trees
 from oarlock.machine.auth.roles import is_restricted_user
 from oarlock.machine.permissions import Permissions
-from oarlock.service.consensus import Consensus, check_version
+from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import check_ok, error_for
 from oarlock.service.types import LINEARIZABLE, STALE, Freshness, LeaseDetails, LeaseGrant, PreparedKeepalive
@@ -30,7 +30,6 @@ class Leases:
     async def grant(self, context: RequestContext, ttl_ms: int, lease: int = 0) -> LeaseGrant:
         """Creates a lease with the ID `lease`, or with a random ID if `lease` is 0."""
         context.caller.check_grant_lease()
-        check_version(self._node)
         command = encode(GrantLease(lease or self._consensus.new_lease_id(), ttl_ms))
         identity = encode(GrantLease(lease, ttl_ms))
         result = await self._consensus.propose(context, command, grows=True, identity=identity)
@@ -44,14 +43,12 @@ class Leases:
         The leader checks that the lease exists and that the caller may use it. This member cannot do those checks,
         because its state may be stale.
         """
-        check_version(self._node)
         return PreparedKeepalive(
             encode_lease_request(Renew(lease)), context.caller.number, partial(_keepalive_result, lease)
         )
 
     async def revoke(self, context: RequestContext, lease: int) -> int:
         """Deletes the lease and its keys. Returns the store's revision."""
-        check_version(self._node)
         return check_ok(await self._consensus.propose(context, encode(RevokeLease(lease)), grows=False)).revision
 
     async def describe(self, context: RequestContext, lease: int, *, with_keys: bool = True) -> LeaseDetails:
@@ -60,7 +57,6 @@ class Leases:
         If `with_keys` is True, a user must have permission to read the keys, and any other token must have permission
         to use the lease. If `with_keys` is False, no keys are returned, and no permission is needed.
         """
-        check_version(self._node)
         ttl_ms, remaining_ms = numbers_of(check_ok(await self._consensus.ask_leader(TimeLeft(lease))).body)
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
         if not with_keys:

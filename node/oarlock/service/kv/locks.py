@@ -36,7 +36,7 @@ from oarlock.machine.command import MEMBER
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.service.auth import with_current_permissions
-from oarlock.service.consensus import Consensus, check_version
+from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import LockHeld, ServiceError, check_ok, error_for
@@ -45,7 +45,7 @@ from oarlock.service.types import LINEARIZABLE, Contender, Freshness, LeaseGrant
 from oarlock.service.watch.hub import WatchHub
 
 ENTRY_TTL_SECONDS: Final = 10.0  # A waiting queue entry survives for at most this long after its last renewal.
-MIN_ENTRY_TTL_SECONDS: Final = 5.0  # Members up to 0.6.0 renew every entry at the full RENEW_SECONDS.
+MIN_ENTRY_TTL_SECONDS: Final = 5.0
 # The next three durations apply to the longest TTL, and shrink in proportion to a shorter one.
 RENEW_SECONDS: Final = 3.0
 RETRY_SECONDS: Final = 1.0  # the delay after a failed renewal
@@ -105,7 +105,6 @@ class Locks:
         """
         context.usage.key = request.name
         context.caller.check_lock(request.name)
-        check_version(self._node)
         caller = context.usage.flow[1]
         with self._counted(caller, resumes=resume is not None) if request.wait_seconds > 0 else nullcontext():
             return await self._acquire(context, request, disconnect, return_after_seconds, resume)
@@ -315,26 +314,17 @@ class Locks:
         looked up the lease itself, it would first have to apply every committed entry. That would delay the keepalive.
         """
         context.caller.check_lock(name)
-        check_version(self._node)
         if not 0 < token < 1 << 63 or len(name) > MAX_KEY_BYTES:
             raise error_for(_NOT_HELD)
         result = await self._consensus.keep_alive(context, encode_lease_request(Renew(0, name, token)))
         if result.status == Status.OK:
             ttl_ms, lease = numbers_of(result.body)
             return LeaseGrant(lease, ttl_ms)
-        if result.status == Status.LEASE_NOT_FOUND:  # The leader runs an older version, which needs the lease ID.
-            await self._consensus.read_barrier()
-            holder = self.holder(name)
-            if holder is not None and holder.token == token:
-                result = await self._consensus.keep_alive(context, encode_lease_request(Renew(holder.lease)))
-                if result.status == Status.OK:
-                    return LeaseGrant(holder.lease, numbers_of(result.body)[0])
         raise error_for(_NOT_HELD)
 
     async def release(self, context: RequestContext, name: bytes, token: int) -> int:
         """Releases the lock, and returns the store's revision."""
         context.caller.check_lock(name)
-        check_version(self._node)
         command = encode(Fenced(name, token, encode(Leave(name, token))))
         return check_ok(await self._consensus.propose(context, command, grows=False)).revision
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 from contextlib import AbstractContextManager
 from typing import Final, NamedTuple
 
-from oarlock.cluster.versions import REVERT_SINCE
 from oarlock.kv import RevisionUnavailable
 from oarlock.kv.commands import Revert, encode, numbers_of
 from oarlock.kv.key_ranges import end_of_prefix
@@ -18,7 +17,6 @@ from oarlock.machine import Status, Trees
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import (
-    RETRY_AFTER_SECONDS,
     RevisionInFuture,
     ServiceError,
     check_ok,
@@ -50,9 +48,6 @@ class Undo:
             context.caller.check_write(key)
         if len(set(keys)) < len(keys):
             raise invalid_argument("a key is listed twice; send only one change for each key")
-        if self._node.environment.cluster_version < REVERT_SINCE:
-            message = f"an undo needs cluster version {REVERT_SINCE}; upgrade all members, and stop holding the version"
-            raise ServiceError("version_not_in_force", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
         grows = any(change.value is not None for change in revert.changes)
         result = await self._consensus.propose(context, encode(revert), grows=grows)
         if result.status == Status.FUTURE:

@@ -27,12 +27,11 @@ from oarlock.service.errors import ServiceError, invalid_argument
 from oarlock.service.machines.query_views import PacedRows, QueryViews
 from oarlock.service.types import PreparedWrite
 from oarlock.typed import Machine, TypedMachine
-from oarlock.typed.call_encoding import encode_legacy_call, fingerprint_of, submitted_call
+from oarlock.typed.call_encoding import fingerprint_of, submitted_call
 from oarlock.typed.calls import Call
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.execution.timer_commands import TIMER_COMMANDS
 from oarlock.typed.log_entries import Wait, decode_failure
-from oarlock.typed.timers import check_cluster_version
 from oarlock.typed.user_errors import contained_exits
 from oarlock.typed.versions.active_version import ActiveVersion
 
@@ -84,16 +83,9 @@ class MachineCalls:
         try:
             with contained_exits:
                 encoded = None
-                if call.name in TIMER_COMMANDS:
-                    check_cluster_version(environment.cluster_version, "failed timers")
-                elif (active := self._active_version(environment)).is_older and active.version:
-                    encoded = active.encode_call(call, arguments)
-                if environment.cluster_version >= self.machine.executes_since:
-                    payload = submitted_call(call, encoded or arguments, keyed=bool(key), wait=wait)
-                elif wait is None:
-                    payload = encode_legacy_call(call, arguments, keyed=bool(key))
-                else:
-                    raise VersionNotActive("waiting requires cluster version 3; upgrade Oarlock on every member first")
+                if call.name not in TIMER_COMMANDS and (active := self._active_version(environment)).is_older:
+                    encoded = active.encode_call(call, arguments) if active.version else None
+                payload = submitted_call(call, encoded or arguments, keyed=bool(key), wait=wait)
                 fingerprint = fingerprint_of(call, arguments) if key else b""
         except VersionNotActive as error:
             raise ServiceError(

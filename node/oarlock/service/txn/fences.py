@@ -13,7 +13,7 @@ from oarlock.kv.commands import DeleteRange, queue_key
 from oarlock.kv.key_ranges import upper_bound
 from oarlock.kv.leases.leases import queue_of
 from oarlock.runtime.node import Node
-from oarlock.service.consensus import Consensus, check_version
+from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import invalid_argument
 from oarlock.service.txn.plans import TxnRequest, TxnStep
@@ -32,7 +32,6 @@ async def check_keeps_lock(consensus: Consensus, context: RequestContext, steps:
     deletions = [deletion for deletion in _deletions_in(steps) if _overlaps(deletion, lowest, highest)]
     if not deletions:
         return
-    check_version(node)
     context.caller.check_view_lock(fence.name)
     if node.revision >= fence.token and not _covers_lock(node, fence, deletions):
         return

@@ -24,7 +24,7 @@ from oarlock.kv.metadata import read_metadata
 from oarlock.machine import Result, Status
 from oarlock.runtime.clients.pins import Pin
 from oarlock.runtime.sharing.usage import RequestUsage
-from oarlock.service.consensus import Consensus, check_version
+from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError, error_for, revision_error
 from oarlock.service.long_operations import STEP_ITEMS, WaitForDisconnect, complete, run_steps
@@ -129,7 +129,6 @@ class Transactions:
 
         `reported_revision` is the highest revision that this member has reported to clients. See `required_freshness`.
         """
-        check_version(self._node)
         if plan.deletions:
             await check_keeps_lock(self._consensus, context, [plan.request])
         if not plan.payload:

@@ -24,7 +24,6 @@ from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.capacity import WATCH_BYTES
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.auth import CLUSTER, current_caller
-from oarlock.service.consensus import check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import WatcherTooSlow
 from oarlock.service.token_recheck import TokenRecheck
@@ -77,7 +76,6 @@ class WatchHub:
         node.apply_now()  # Without a start revision, the watch must not report changes that are already committed.
         context.caller = current_caller(node, context.caller)  # A cached token may have expired.
         context.caller.check_read_range(request.key, end_of_prefix(request.key) if request.prefix else request.end)
-        check_version(self._node)
         stream = stream or self.open_stream(context)
         stream.caller = context.caller  # The new watcher may depend on a permission that was added a moment ago.
         self._check_room(stream)

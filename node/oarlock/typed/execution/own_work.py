@@ -14,10 +14,8 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from oarlock.cluster.versions import FAILED_TIMERS_SINCE
 from oarlock.machine.command import Status
 from oarlock.machine.execution import NEVER_MS, Assignment
-from oarlock.typed import inspection
 from oarlock.typed.calls import Call
 from oarlock.typed.execution import default_fill
 from oarlock.typed.execution.invocation import Outcome, failure
@@ -201,15 +199,6 @@ def _handle_failure(
     if not _is_unexpected(outcome):
         machine.timer_failed(
             timer.name, index, error, "the command rejected the timer, which was removed", key=timer.key
-        )
-        return []
-    if assignment.cluster_version < FAILED_TIMERS_SINCE:
-        arguments = inspection.arguments_json(machine.cls, timer).get("arguments")
-        effect = (
-            f"the timer was removed, because failed timers are kept only from cluster version {FAILED_TIMERS_SINCE} on"
-        )
-        machine.timer_failed(
-            timer.name, index, error, effect, key=timer.key, arguments=msgspec.json.encode(arguments).decode()
         )
         return []
     timer = replace(timer, failures=timer.failures + 1)

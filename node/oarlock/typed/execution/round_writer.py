@@ -35,12 +35,11 @@ class RoundWriter:
         self._term, self._serials = term, serials
         self._time, self._wall_time = assignment.time_ms / 1000, assignment.wall_ms / 1000
         self._seed = f"{term} {assignment.wall_ms}"
-        self._cluster_version = assignment.cluster_version
 
     def context(self, version: int) -> Context:
         """Returns the context for the next command."""
         index = self.base.commands + 1
-        return Context(index, self._time, self._wall_time, version, f"{index} {self._seed}", self._cluster_version)
+        return Context(index, self._time, self._wall_time, version, f"{index} {self._seed}")
 
     def add(
         self, command: Command, position: int, name: str, status: Status, body: bytes, changes: Changes, *, counts: bool

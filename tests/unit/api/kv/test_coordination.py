@@ -336,22 +336,6 @@ async def test_election_leader_can_campaign_update_its_value_and_resign(http: ht
     assert (await http.get("/v1/elections/e")).status_code == 404
 
 
-async def test_new_features_return_503_until_every_member_is_upgraded(
-    http: httpx.AsyncClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("oarlock.machine.environment.Environment.cluster_version", 1)
-    assert (await http.put("/v1/kv/plain", content=b"x")).status_code == 201
-    for response in (
-        await http.post("/v1/leases", json={"ttl_seconds": 5}),
-        await http.put("/v1/kv/plain", content=b"x", headers={"if-match": "*"}),
-        await http.post("/v1/txn", json={}),
-        await http.post("/v1/locks/x", json={"ttl_seconds": 5}),
-        await http.get("/v1/watch?prefix="),
-    ):
-        assert (response.status_code, response.json()["code"]) == (503, "version_not_in_force")
-        assert "every member must run version 0.2 first" in response.json()["detail"]
-
-
 async def fence_of_lock(http: httpx.AsyncClient, name: str) -> tuple[dict[str, str], str]:
     """Acquires a lock. Returns the header for its fence, and the lock's key."""
     lock = await ok(await http.post(f"/v1/locks/{name}", json={"ttl_seconds": 60}), 201)

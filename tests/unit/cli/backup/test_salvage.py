@@ -9,6 +9,7 @@ from contextlib import closing
 import pytest
 from tests.simulation.scripted import running_cluster
 from tests.support.in_process_member import until
+from tests.support.old_entries import holding_at
 from typer.testing import CliRunner
 
 from oarlock import Machine, Table, command, kv
@@ -94,7 +95,8 @@ def restored(backup, keys):
 @pytest.mark.slow
 @pytest.mark.parametrize("held", [False, True])
 async def test_every_key_is_restored_or_listed_as_lost(tmp_path, held) -> None:
-    directory, revision = await crashed_directory(tmp_path, held=held)
+    with holding_at(4):  # The records of that version have no checksums.
+        directory, revision = await crashed_directory(tmp_path, held=held)
     (state,) = (directory / "state").glob("*.mdb")
     intact, written = state.read_bytes(), {**FILLERS, b"account": b"balance=1000", b"late": b"value"}
     version = escape(b"account") + invert_revision(revision)

@@ -6,15 +6,14 @@ import asyncio
 from collections.abc import AsyncIterator, Generator
 from pathlib import Path
 
-import msgspec
 import pytest
 from tests.support.in_process_member import RunningMember, running_member, until
 
-from oarlock.kv import KvMachine, encode_put
+from oarlock.kv import encode_put
 from oarlock.kv.apply.session import KvSession
 from oarlock.kv.commands import RevokeLease, encode
-from oarlock.kv.leases.lessor import Lessor, Renew, encode_lease_request
-from oarlock.machine import ApplyContext, Result, Status, Trees
+from oarlock.kv.leases.lessor import Renew, encode_lease_request
+from oarlock.machine import ApplyContext, Result, Status
 from oarlock.machine.auth import tokens as auth
 from oarlock.machine.command import MEMBER, Command
 from oarlock.machine.permissions import Permissions
@@ -153,25 +152,7 @@ async def test_a_burst_of_keepalives_is_served_in_steps(member: RunningMember) -
     assert {result.status for result in await asyncio.gather(*asked)} == {Status.OK}
 
 
-class OlderRenew(msgspec.Struct, array_like=True, tag=1):
-    lease: int
-
-
-class OlderLessor(Lessor):
-    """Decodes a keepalive as the versions do that know only its lease."""
-
-    def handle_request(
-        self, payload: bytes, trees: Trees, now: float, *rest: Permissions | None, **named: bool
-    ) -> Result | None:
-        lease = msgspec.msgpack.decode(payload, type=OlderRenew).lease
-        return super().handle_request(encode_lease_request(Renew(lease)), trees, now, *rest, **named)
-
-
-@pytest.mark.parametrize("lessor", [Lessor, OlderLessor])
-async def test_the_keepalive_of_a_lock_checks_its_token(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lessor: type[Lessor]
-) -> None:
-    monkeypatch.setattr(KvMachine, "leader_state", lambda _: lessor())
+async def test_the_keepalive_of_a_lock_checks_its_token(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member:
         lock = (await member.client.post("/v1/locks/job", json={"ttl_seconds": 60})).json()
         kept = await member.client.post("/v1/locks/job/keepalive", json={"token": lock["token"]})

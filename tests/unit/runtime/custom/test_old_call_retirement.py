@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from tests.support.member_parts import SnapshotParts
 from tests.support.node_control import snapshot_tasks
+from tests.support.old_entries import legacy_activation
 from tests.support.state_machine_driver import Driver
 from tests.unit.runtime.support import bank
 
@@ -39,7 +40,7 @@ async def member(tmp_path: Path) -> AsyncIterator[Member]:
 async def test_snapshots_transfers_and_log_before_the_activation_are_dropped(member: Member) -> None:
     driver = member.driver
     driver.version(2)
-    driver.apply([driver.entry(EntryKind.MACHINE, driver.machine.declaration(1))])
+    driver.apply([driver.entry(EntryKind.MACHINE, legacy_activation(driver.machine, 1))])
     member.snapshots.record_transfer("peer", (await member.snapshots.take()).digest)
     driver.noop()
     assert await member.settled() == [2]

@@ -11,7 +11,7 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
-from tests.support.encoding import payload_of
+from tests.support.old_entries import legacy_activation, legacy_call
 from tests.support.state_machine_driver import Driver, publish
 from tests.unit.runtime.support import bank
 
@@ -41,9 +41,9 @@ class Crashed:
         self.store = SnapshotStore(self.directory.snapshots, self.directory.files)
         self.state = next_state(self.directory)
         self.driver = Driver(self.state, machine := bank())
-        self._payload = payload_of(machine.cls._commands["deposit"], (10,), {}, keyed=True)
+        self._payload = legacy_call(machine.cls._commands["deposit"], (10,), {}, keyed=True)
         self.driver.version(2)
-        self.driver.apply([self.driver.entry(EntryKind.MACHINE, machine.declaration(1))])
+        self.driver.apply([self.driver.entry(EntryKind.MACHINE, legacy_activation(machine, 1))])
         self.deposit()
 
     def deposit(self) -> None:

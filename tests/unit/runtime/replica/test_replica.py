@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 from tests.support.raft.cluster import node_id
 from tests.support.replica_cluster import ReplicaCluster
@@ -14,6 +13,7 @@ from oarlock.raft.messages import Append, AppendReply, TimeoutNow
 from oarlock.raft.options import Options
 from oarlock.raft.types import EntryKind
 from oarlock.runtime.errors import RequestError, leader_changed
+from oarlock.runtime.replica.cluster_version import MemberVersions
 from oarlock.runtime.replica.forwarding import to_wire, unpack
 from oarlock.runtime.replica.reads import PendingLeaderRequest
 from oarlock.runtime.replica.state_hash_comparison import REPORT_VALID_SECONDS
@@ -285,7 +285,7 @@ def test_unsent_forward_is_retried_as_soon_as_the_leader_handshakes() -> None:
     (forward,) = [m for m in member.iterate(cluster.now, lambda: 0).messages if isinstance(m, Forward)]
     member.not_sent(forward)
     assert not member.has_work()
-    member.note_version(node_id(leader), 1)
+    member.note_version(node_id(leader), MemberVersions())
     assert member.has_work()
     assert [m.commands for m in member.iterate(cluster.now, lambda: 0).messages if isinstance(m, Forward)] == [
         forward.commands
@@ -676,7 +676,7 @@ def test_the_table_of_peers_is_bounded() -> None:
     cluster = ReplicaCluster("abc")
     member = cluster[cluster.elect()]
     for number in range(2000):
-        member.note_version(f"x-{number:016x}", 1)
+        member.note_version(f"x-{number:016x}", MemberVersions())
         member.receive(Report(f"x-{number:016x}", member.core.node_id, True), cluster.now)
     assert len(member.peer_versions) <= 256
     assert len(member.reports._peers_low_on_space) <= 256
@@ -795,130 +795,6 @@ def test_no_write_before_the_cluster_has_its_voters() -> None:
     cluster.submit(cluster.elect(), b"now")
     cluster.run(1.0)
     assert b"now" in cluster.results
-
-
-def test_cluster_version_is_raised_only_when_every_member_supports_it() -> None:
-    """Rule 34: by the leader, to the lowest of its members, learners too; and again in the same term."""
-    cluster = ReplicaCluster("abc", "d")
-    for name in "abcd":
-        cluster[name].supported_version = 3
-    leader = cluster.elect("abc")
-    member = cluster[leader]
-    cluster.run(2.0)
-    assert member.cluster_version == 0
-    others = [n for n in "abcd" if n != leader]
-    for name in others[:-1]:
-        member.note_version(node_id(name), 3)
-    cluster.run(2.0)
-    assert member.cluster_version == 0
-    member.note_version(node_id(others[-1]), 2)
-    cluster.run(2.0)
-    assert [cluster.site(n).machine.version for n in "abcd"] == [2, 2, 2, 2]
-    member.note_version(node_id(others[-1]), 3)
-    term = member.core.term
-    cluster.run(2.0)
-    assert [cluster.site(n).machine.version for n in "abcd"] == [3, 3, 3, 3]
-    assert member.core.term == term
-    raised = [msgspec.msgpack.decode(e.data) for e in cluster.truth.values() if e.kind == EntryKind.VERSION]
-    assert raised == [2, 3]
-
-
-def announce(cluster: ReplicaCluster, version: int, holder: str = "") -> None:
-    for name in "abcd":
-        cluster[name].supported_version, cluster[name].holds_version = version, name == holder
-        for peer in "abcd":
-            cluster[name].note_version(node_id(peer), version, holds=peer == holder)
-
-
-@pytest.mark.parametrize("holder", "abcd")
-@pytest.mark.parametrize(("active", "kept"), [(0, 4), (2, 2), (4, 4)])
-def test_any_member_can_hold_the_cluster_version(holder: str, active: int, kept: int) -> None:
-    """Rule 34."""
-    cluster = ReplicaCluster("abc", "d")
-    announce(cluster, active)
-    leader = cluster[cluster.elect("abc")]
-    cluster.run(2.0)
-    announce(cluster, 5, holder)
-    cluster.run(2.0)
-    assert (leader.cluster_version, leader.version_holders) == (kept, [node_id(holder)])
-    announce(cluster, 5)
-    cluster.run(2.0)
-    announce(cluster, 5, holder)
-    cluster.run(2.0)
-    assert (leader.cluster_version, leader.version_holders) == (5, [])
-
-
-def test_a_replaying_leader_does_not_take_a_held_cluster_for_a_new_one() -> None:
-    cluster = ReplicaCluster("abc", "d")
-    announce(cluster, 2)
-    leader = cluster[cluster.elect("abc")]
-    cluster.run(2.0)
-    announce(cluster, 5, "a")
-    last_index = leader.core.last_index
-    leader.applied_index = leader.cluster_version = 0
-    cluster.run(2.0)
-    assert leader.core.last_index == last_index
-
-
-def test_a_class_version_is_raised_once_every_member_runs_it() -> None:
-    """Rule 34, for a user's machine: its entry is one of its own."""
-    cluster = ReplicaCluster("abc")
-    leader = cluster[cluster.elect()]
-    leader.class_version, leader.declaration = 2, msgspec.msgpack.encode
-    first, second = (id for id in cluster.sites if id != leader.core.node_id)
-    leader.note_version(first, 1, 2)
-    leader.note_version(second, 1, 1)
-
-    def raised() -> list[int]:
-        return [msgspec.msgpack.decode(e.data) for e in cluster.truth.values() if e.kind == EntryKind.MACHINE]
-
-    cluster.run(1.0)
-    assert raised() == []
-    leader.note_version(second, 1, 2)
-    cluster.run(1.0)
-    assert raised() == [2]
-    leader.active_class_version, leader.class_version = 2, 3
-    leader.note_version(first, 1, 3)
-    leader.note_version(second, 1, 3)
-    cluster.run(1.0)
-    assert (raised(), leader.pending_class_version) == ([2], 3)  # its migration has not been tried yet
-    leader.dry_run_class_version = 3
-    cluster.run(1.0)
-    assert raised() == [2, 3]
-
-
-def announce_class(cluster: ReplicaCluster, active: int, holder: str = "") -> None:
-    for name in "abcd":
-        replica = cluster[name]
-        replica.class_version, replica.active_class_version, replica.holds_class_version = 2, active, name == holder
-        for peer in "abcd":
-            replica.note_version(node_id(peer), 1, 2, holds_class=peer == holder)
-
-
-@pytest.mark.parametrize("holder", "abcd")
-def test_any_member_can_hold_the_class_version(holder: str) -> None:
-    """Rule 34."""
-    cluster = ReplicaCluster("abc", "d")
-    leader = cluster[cluster.elect("abc")]
-    announce_class(cluster, 1, holder)
-    cluster.run(2.0)
-    assert (leader.pending_class_version, leader.class_version_holders) == (0, [node_id(holder)])
-    announce_class(cluster, 1)
-    cluster.run(2.0)
-    assert (leader.pending_class_version, leader.class_version_holders) == (2, [])
-
-
-@pytest.mark.parametrize(("is_replaying", "pending"), [(False, 2), (True, 0)])
-def test_only_a_new_cluster_ignores_a_held_class_version(is_replaying: bool, pending: int) -> None:
-    cluster = ReplicaCluster("abc", "d")
-    leader = cluster[cluster.elect("abc")]
-    announce(cluster, 1)
-    cluster.run(2.0)
-    announce_class(cluster, 0, "a")
-    if is_replaying:
-        leader.applied_index = 0
-    cluster.run(2.0)
-    assert leader.pending_class_version == pending
 
 
 # -- hanging, spinning ---------------------------------------------------------------------------------------------

@@ -30,10 +30,10 @@ def test_the_leader_respects_the_smallest_reported_budget() -> None:
     assert reports.first_over_budget(11) == node_id(leader)
 
 
-def test_a_member_of_an_older_release_has_no_budget_and_a_stranger_is_ignored() -> None:
-    cluster, leader, (older, _) = at_rest()
-    for sender, expected in (("z", NOBODY), (older, node_id(older))):
-        cluster[leader].receive(Report(node_id(sender), node_id(leader), False), cluster.now)
+def test_the_budget_of_a_stranger_is_ignored() -> None:
+    cluster, leader, (member, _) = at_rest()
+    for sender, expected in (("z", NOBODY), (member, node_id(member))):
+        cluster[leader].receive(Report(node_id(sender), node_id(leader), False, state_budget=0), cluster.now)
         assert cluster[leader].reports.first_over_budget(1) == expected
 
 

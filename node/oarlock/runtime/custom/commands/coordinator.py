@@ -18,10 +18,12 @@ from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, EntryKind, NodeId
 from oarlock.runtime.context import Context
+from oarlock.runtime.custom.class_versions import ClassVersions
 from oarlock.runtime.custom.commands.cluster_clock import ANNOUNCE_SECONDS, ClusterClock
 from oarlock.runtime.custom.commands.command_thread import CommandThread, Job
 from oarlock.runtime.custom.commands.pipeline import Pipeline, RoundFailed
 from oarlock.runtime.custom.commands.tickets import MAX_WAITING, Tickets
+from oarlock.runtime.custom.old_states import OldStates
 from oarlock.runtime.replica.forwarding import PendingWrite
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.request_failures import request_error
@@ -58,6 +60,8 @@ class ExecutionCoordinator:
     ) -> None:
         self.tickets = Tickets(context.loop, context.host.rng.getrandbits(56), self._on_ticket_canceled)
         self._context, self._replica, self._state, self._new_executor = context, replica, state, new_executor
+        self.class_versions = ClassVersions(context, replica, state)
+        self.old_states = OldStates(context, replica, state)
         self._now = context.host.monotonic
         self._thread = thread
         self._clock = ClusterClock()
@@ -79,7 +83,8 @@ class ExecutionCoordinator:
     def step(self) -> None:
         replica = self._replica
         if replica.core.term_and_leader != self._term_and_leader:
-            self._term_and_leader, replica.pending_class_version = replica.core.term_and_leader, 0
+            self._term_and_leader = replica.core.term_and_leader
+            self.class_versions.update()
             self._end_term()
             self.tickets.wake_all()
             if replica.core.role is Role.LEADER and replica.writes.executes:
@@ -158,10 +163,10 @@ class ExecutionCoordinator:
             self._execute_alone(pipeline)
             return
         batch = replica.writes.take(self._now())
-        if not batch and pipeline.executor.due_ms(replica.pending_class_version, own_work=True) == NEVER_MS:
+        if not batch and pipeline.executor.due_ms(self.class_versions.pending, own_work=True) == NEVER_MS:
             return  # This is the case in most iterations, so it is checked before the more expensive conditions.
         time_ms, own_work = self.now_ms(), replica.writes.accepts_growth
-        if not batch and pipeline.executor.due_ms(replica.pending_class_version, own_work=own_work) > time_ms:
+        if not batch and pipeline.executor.due_ms(self.class_versions.pending, own_work=own_work) > time_ms:
             return
         self._start_round(pipeline, batch, time_ms, own_work=own_work)
 
@@ -171,7 +176,7 @@ class ExecutionCoordinator:
         own_work = replica.writes.accepts_growth
         if (
             now >= self._own_work_at
-            and pipeline.executor.due_ms(replica.pending_class_version, own_work=own_work) <= time_ms
+            and pipeline.executor.due_ms(self.class_versions.pending, own_work=own_work) <= time_ms
         ):
             self._own_work_at = now + DAMAGED_OWN_WORK_SECONDS
             self._start_round(pipeline, [], time_ms, own_work=own_work)
@@ -179,13 +184,12 @@ class ExecutionCoordinator:
             self._start_round(pipeline, batch, time_ms, own_work=False)
 
     def _start_round(self, pipeline: Pipeline, batch: list[PendingWrite], time_ms: int, *, own_work: bool) -> None:
-        replica = self._replica
-        if pipeline.executor.due_ms(replica.pending_class_version, own_work=False) <= time_ms:
+        if pipeline.executor.due_ms(self.class_versions.pending, own_work=False) <= time_ms:
             self._limit.unguard()  # This round runs a migration, which has no time limit.
         else:
             self._limit.guard(self._now())
         try:
-            pipeline.start(batch, time_ms, own_work=own_work)
+            pipeline.start(batch, time_ms, self.class_versions.pending, own_work=own_work)
         except OSError as error:
             log.error("commands_delayed", why=f"no thread can be started: {error}")
             self._not_before = self._now() + NO_THREAD_SECONDS
@@ -200,9 +204,9 @@ class ExecutionCoordinator:
         """
         replica, executor = self._replica, pipeline.executor
         due_ms = executor.wake_ms()
-        is_sooner = executor.due_ms(replica.pending_class_version, own_work=True) < self._alarm_ms
+        is_sooner = executor.due_ms(self.class_versions.pending, own_work=True) < self._alarm_ms
         if is_sooner and self._may_execute(pipeline) and self._now() >= self._own_work_at:
-            due_ms = min(due_ms, executor.due_ms(replica.pending_class_version, own_work=replica.writes.accepts_growth))
+            due_ms = min(due_ms, executor.due_ms(self.class_versions.pending, own_work=replica.writes.accepts_growth))
         if due_ms >= self._alarm_ms:
             return
         if self._alarm is not None:
@@ -233,6 +237,7 @@ class ExecutionCoordinator:
     def tick(self, now: float) -> None:
         replica, core = self._replica, self._replica.core
         self._check_time_limit(now)
+        self.class_versions.update()
         if core.role is not Role.LEADER or not replica.writes.executes:
             if self._pipeline is not None:
                 self._context.wake()

@@ -131,7 +131,7 @@ class Pipeline:
                     unconfirmed for unconfirmed in self._unconfirmed if not self._resolve_unconfirmed(unconfirmed)
                 ]
 
-    def start(self, batch: list[PendingWrite], time_ms: int, *, own_work: bool) -> None:
+    def start(self, batch: list[PendingWrite], time_ms: int, class_due: int, *, own_work: bool) -> None:
         """Starts to execute `batch`.
 
         If entries have been applied since the last call to `advance`, the caller must call `advance` first. If the
@@ -142,9 +142,8 @@ class Pipeline:
             commands,
             time_ms,
             self._context.host.wall_ms(),
-            self._replica.pending_class_version,
+            class_due,
             own_work,
-            self._state.environment.cluster_version,
             self._context.settings.tuning.read_set_bytes,
         )
         try:
