@@ -305,7 +305,7 @@ PARSERS: dict[str, tuple[bytes, Callable[[bytes], object], tuple[type[Exception]
     "headers": (b'"123"', read_headers, (ApiError,)),
     "conditions": (CONDITIONS, read_conditions, (ApiError,)),
     "credentials": (b"web.secret", read_credentials, ()),
-    "token": ("token\r\n".encode("utf-16"), decode_token, (ValueError,)),
+    "token": ("token\r\n".encode("utf-8-sig"), decode_token, (ValueError,)),
     "certificate": (CERTIFICATE, certificate_infos, (ValueError,)),
     "error": (REFUSAL.replace(b'"removed"}', b'"held","outcome":"not_applied","owner":"me"}'), read_error, ()),
     **{

@@ -28,15 +28,14 @@ def parse_recipients(keys: Sequence[str]) -> list[Any]:
         ) from None
 
 
-def parse_identities(data: bytes) -> list[Any]:
-    """Returns the private keys in an identity file. Raises ArchiveError."""
-    text = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig", errors="replace")
+def parse_identities(text: str, subject: str) -> list[Any]:
+    """Returns the private keys in an identity file, which errors call `subject`. Raises ArchiveError."""
     keys = [line for line in map(str.strip, text.splitlines()) if line and not line.startswith("#")]
     try:
         return [_pyrage().x25519.Identity.from_str(key) for key in keys or [""]]
     except _pyrage().IdentityError:
         raise ArchiveError(
-            "the identity file is not valid: give a file from `age-keygen`, whose keys start with AGE-SECRET-KEY-1"
+            f"{subject} is not valid: give a file from `age-keygen`, whose keys start with AGE-SECRET-KEY-1"
         ) from None
 
 

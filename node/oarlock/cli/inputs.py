@@ -7,9 +7,10 @@
 
 from __future__ import annotations
 
+import contextlib
+import io
 import ipaddress
 import os
-import select
 import sys
 from pathlib import Path
 from typing import BinaryIO
@@ -43,12 +44,15 @@ def ip_argument(argument: str, description: str) -> str:
 
 
 def stdin(description: str) -> BinaryIO:
-    """Returns standard input as a binary stream. Raises CommandError if it was closed when the command started.
+    """Returns standard input as a binary stream. Raises CommandError if it is closed or non-blocking.
 
     On a terminal, the function says what the command is waiting for.
     """
     if sys.stdin is None:
         raise CommandError("stdin is closed: redirect it, or name a file", reason="file_error")
+    with contextlib.suppress(io.UnsupportedOperation):  # A stream in memory has no descriptor.
+        if not os.get_blocking(sys.stdin.fileno()):  # A pause in the input would look like its end.
+            raise CommandError("stdin is non-blocking: pipe it through `cat`, or name a file", reason="file_error")
     if stdin_is_terminal():
         print_note(f"Reading {description} from the terminal. Press Ctrl-D to finish, or Ctrl-C to cancel.")
     return sys.stdin.buffer
@@ -56,21 +60,6 @@ def stdin(description: str) -> BinaryIO:
 
 def stdin_is_terminal() -> bool:
     return sys.stdin is not None and sys.stdin.isatty()
-
-
-def read_up_to(stream: BinaryIO, size: int) -> bytes:
-    """Returns `size` bytes, or fewer only at the end of the stream. Raises OSError."""
-    raw = getattr(stream, "raw", stream)  # A buffered stream cannot distinguish "no data yet" from end of file.
-    data = bytearray()
-    while len(data) < size:
-        piece = raw.read(size - len(data))
-        if piece is None:  # Another process that shares the descriptor has made it non-blocking.
-            select.select((raw,), (), ())
-        elif piece:
-            data += piece
-        else:
-            break
-    return bytes(data)
 
 
 def read_body(file: Path | None, description: str, limit: int) -> bytes:
@@ -81,10 +70,10 @@ def read_body(file: Path | None, description: str, limit: int) -> bytes:
     source = file or "stdin"
     try:
         if file is None:
-            data = read_up_to(stdin(description), limit + 1)
+            data = stdin(description).read(limit + 1)
         else:
             with file.open("rb") as stream:
-                data = read_up_to(stream, limit + 1)
+                data = stream.read(limit + 1)
     except OSError as e:
         raise CommandError(f"{source} cannot be read: {e.strerror}", reason="file_error") from None
     if len(data) > limit:

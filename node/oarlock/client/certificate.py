@@ -14,7 +14,7 @@ import ssl
 from pathlib import Path
 from typing import Any
 
-from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, TlsError, default_client_context, load_pair, pem
+from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, TlsError, default_client_context, pem
 
 
 def tls_context(ca_file: str | None, cert_file: str | None, key_file: str | None) -> ssl.SSLContext:
@@ -57,12 +57,13 @@ class _ReloadingCertificate(ssl.SSLContext):
         if content == self.content:
             return
         certificate, key = self.files
-        pair = pem.certificates(content[0], certificate), pem.private_key(content[1], key)
+        pem.certificates(content[0], certificate)  # These checks name the file, which OpenSSL's errors do not.
+        pem.private_key(content[1], key)
         if self.content and self.ca_file and not os.path.isfile(self.ca_file):
             return  # The CA came from a pipe, which cannot be read again.
         context = default_client_context(self.ca_file)
         try:
-            load_pair(context, *pair)
+            context.load_cert_chain(certificate, key, password=b"")
         except OSError as error:
             if getattr(error, "reason", None) in ("KEY_VALUES_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
                 raise TlsError(f"the key in {key} does not belong to the certificate in {certificate}") from None

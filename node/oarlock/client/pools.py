@@ -26,6 +26,7 @@ from typing import Any, Generic, TypeVar
 import httpx
 
 from oarlock.base.http_clients import AsyncHttpClient, HttpClient
+from oarlock.base.text import decode_text
 from oarlock.version import __version__
 
 H = TypeVar("H")
@@ -36,7 +37,6 @@ IDLE_SECONDS = 5.0  # httpx does not reuse a connection that has been idle for l
 inherited: list[object] = []
 """In a forked child, this list keeps the parent's connections from being garbage collected, which would close them."""
 
-_BYTE_ORDER_MARKS = ("\ufeff", "\udcef\udcbb\udcbf")  # the second is how an ASCII locale decodes the UTF-8 mark
 _is_own_request: ContextVar[bool] = ContextVar("oarlock_request", default=False)
 _httpx_log = logging.getLogger("httpx")
 
@@ -86,9 +86,8 @@ def clean_token(text: str) -> str:
 
     Raises ValueError if the token cannot be sent in an HTTP header. No error message contains the token.
     """
-    for mark in _BYTE_ORDER_MARKS:
-        text = text.removeprefix(mark)
-    token = text.strip()
+    # The token often comes from a file through the environment, where Python escapes the bytes that it cannot decode.
+    token = decode_text(text.encode(errors="surrogateescape"), "the client token").strip()
     if len(token.split()) > 1:
         raise ValueError("the client token contains a space or a line break; give exactly one token, on one line")
     if not token.isascii() or not token.isprintable():

@@ -2,25 +2,18 @@
 
 from __future__ import annotations
 
-import codecs
 import hashlib
 import secrets
 from typing import Final
+
+from oarlock.base.text import decode_text
 
 SECRET_BYTES: Final = 32
 
 
 def decode_token(data: bytes) -> str:
-    """Decodes one token, regardless of the editor or operating system that saved it.
-
-    The data may be UTF-8, or UTF-16 with a byte order mark. Surrounding whitespace and empty lines are ignored.
-    Raises ValueError with a message that never includes the data.
-    """
-    utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    try:
-        token = data.decode("utf-16" if utf16 else "utf-8-sig").strip()
-    except UnicodeDecodeError:
-        raise ValueError("the token is not valid UTF-8 or UTF-16 text") from None
+    """Decodes one token, and ignores the whitespace around it. Raises ValueError, which never includes the data."""
+    token = decode_text(data, "the token").strip()
     if not token:
         raise ValueError("the token is empty")
     if not token.isascii() or not token.isprintable() or " " in token:

@@ -468,7 +468,10 @@ def _token(token: str | None, file: str | Path | None, urls: Sequence[str]) -> s
     if token is not None and file is not None:
         raise ValueError("pass either token or token_file, not both")
     if file is not None:
-        return decode_token(Path(file).read_bytes())
+        try:
+            return decode_token(Path(file).read_bytes())
+        except ValueError as error:
+            raise ValueError(f"the token file {file} does not contain a valid token: {error}") from None
     if token:
         return token
     for url in urls:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from urllib.parse import parse_qsl
 
+from oarlock.base.text import decode_text
 from oarlock.object_store.folder import Folder
 from oarlock.object_store.interface import BackupStore, StoreError
 
@@ -97,6 +98,8 @@ def _open_container(url: re.Match[str], environment: Mapping[str, str]) -> Backu
 def _read_ca(variable: str, environment: Mapping[str, str]) -> bytes | None:
     file = environment.get(variable)
     try:
-        return Path(file).read_bytes() if file else None
+        return decode_text(Path(file).read_bytes(), f"the file {file} (from {variable})").encode() if file else None
+    except ValueError as error:
+        raise StoreError(str(error)) from None
     except OSError as error:
         raise StoreError(f"the file {file} (from {variable}) cannot be read: {error.strerror}") from None

@@ -7,7 +7,7 @@ imported here, because they load `cryptography`, which would slow down the start
 see docs/run/security.md#tls.
 
 Invariants:
-* An incomplete or damaged PEM block raises `TlsError` and is never skipped, because the file may be half written.
+* An incomplete or damaged certificate raises `TlsError` and is never skipped, because the file may be half written.
 * A context from this package verifies certificates in the same way on every version of Python.
 """
 
@@ -37,6 +37,7 @@ from oarlock.tls.contexts import (
     parse_certificates,
     peer_names,
     read_pem,
+    split_certificates,
 )
 from oarlock.tls.pem import TlsError
 
@@ -67,4 +68,5 @@ __all__ = [
     "parse_certificates",
     "peer_names",
     "read_pem",
+    "split_certificates",
 ]

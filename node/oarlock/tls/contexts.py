@@ -12,10 +12,10 @@ from __future__ import annotations
 
 import contextlib
 import datetime
+import errno
 import hashlib
 import ipaddress
 import os
-import re
 import ssl
 import threading
 from collections.abc import Iterator, Mapping
@@ -61,8 +61,6 @@ MAYBE_REJECTED: Final = (
 """Advice for a TLS connection that closes without a response. With TLS 1.3, the client learns of a rejected certificate
 only after it has sent its request, and it does not learn the reason."""
 
-_CERTIFICATE: Final = re.compile("-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
-
 
 class Mode(StrEnum):
     """The TLS mode of a port."""
@@ -81,7 +79,7 @@ class TlsFiles(NamedTuple):
 
 
 class TlsPem(NamedTuple):
-    """The content of the three files in `TlsFiles`, as canonical PEM."""
+    """The content of the three files in `TlsFiles`, as the functions in `pem` return it."""
 
     certificate: bytes
     key: bytes
@@ -103,11 +101,11 @@ class CertificateInfo(NamedTuple):
 
 
 class ClientCa(NamedTuple):
-    """The CAs that sign client certificates, as canonical PEM, and a server context that trusts those CAs."""
+    """The CAs that sign client certificates, as PEM, and a server context that trusts those CAs."""
 
     authorities: bytes  # The content of --tls-client-ca, which is empty without that option.
     context: ssl.SSLContext
-    token_authorities: bytes = b""  # The content of --tls-token-ca.
+    token_authorities: bytes = b""  # The certificates in --tls-token-ca, without the rest of that file.
 
     @property
     def trusted(self) -> bytes:
@@ -133,11 +131,6 @@ def read_pem(files: TlsFiles) -> TlsPem:
     The function never blocks on a pipe or prompts for a password. Raises TlsError.
     """
     certificate, key, authority = map(pem_files.read, files)
-    if b"PRIVATE KEY-----" in certificate and b"PRIVATE KEY-----" not in key and b"CERTIFICATE-----" in key:
-        raise TlsError(
-            f"the files are swapped: the certificate file {files.certificate} contains a private key, and the key file"
-            f" {files.key} contains a certificate"
-        )
     return TlsPem(
         pem_files.certificates(certificate, files.certificate),
         pem_files.private_key(key, files.key),
@@ -158,8 +151,9 @@ def build_credentials(files: TlsFiles, pem: TlsPem) -> Credentials:
         except OSError as e:
             raise TlsError(_explain_pair_error(files, pem, e)) from None
     # `get_ca_certs` omits a certificate without CA:TRUE, such as a self-signed one, although OpenSSL trusts it.
-    listed = map(ssl.PEM_cert_to_DER_cert, _CERTIFICATE.findall(pem.authority.decode()))
-    authority_ids = tuple(sorted({*map(certificate_id, (*listed, *peer_port.get_ca_certs(binary_form=True)))}))
+    trusted = peer_port.get_ca_certs(binary_form=True)
+    trusted += (ssl.PEM_cert_to_DER_cert(text.decode()) for text in split_certificates(pem.authority))
+    authority_ids = tuple(sorted({*map(certificate_id, trusted)}))
     return Credentials(client_port, metrics_port, peer_port, peer_client, certificate, authority_ids)
 
 
@@ -194,20 +188,20 @@ def add_token_ca(client_ca: ClientCa | None, file: Path, authorities: bytes, pem
             " the extension basicConstraints=critical,CA:TRUE,pathlen:0"
         )
     mark_token_cas(context, loaded)
-    return ClientCa(others, context, authorities)
+    return ClientCa(others, context, b"".join(split_certificates(authorities)))  # The status publishes them.
 
 
 def server_context(authorities: bytes | None = None) -> ssl.SSLContext:
     """Returns a server context. Raises OSError.
 
-    `authorities` holds CA certificates in canonical PEM. If it is given, the context verifies client certificates
+    `authorities` is a result of `pem.certificates`. If it is given, the context verifies client certificates
     against those CAs, but does not require a client to send a certificate.
     """
     context = _configure_context(ssl.create_default_context(ssl.Purpose.CLIENT_AUTH))
     context.set_ciphers(CIPHERS)
     if authorities is not None:
         context.verify_mode = ssl.CERT_OPTIONAL
-        _add_authorities(context, authorities)
+        context.load_verify_locations(cadata=authorities.decode())
     return context
 
 
@@ -222,19 +216,31 @@ def client_port_context(authorities: bytes | None = None) -> ssl.SSLContext:
 
 
 def client_context(authorities: bytes) -> ssl.SSLContext:
-    """Returns a context that trusts only the given CAs. Raises OSError.
-
-    `authorities` must be in the normalized PEM form that `pem.certificates` returns.
-    """
+    """Returns a context that trusts only `authorities`, which is a result of `pem.certificates`. Raises OSError."""
     context = _configure_context(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
-    _add_authorities(context, authorities)
+    context.load_verify_locations(cadata=authorities.decode())
     return context
 
 
 def load_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
     """Loads a certificate chain and its key from PEM, without prompting for a password. Raises OSError."""
-    with pem_files.as_file(certificate) as certificate_path, pem_files.as_file(key) as key_path:
+    with _pipe_with(certificate) as certificate_path, _pipe_with(key) as key_path:
         context.load_cert_chain(certificate_path, key_path, password=b"")
+
+
+@contextlib.contextmanager
+def _pipe_with(data: bytes) -> Iterator[str]:
+    """Yields a path from which `data` can be read once. Raises OSError.
+
+    `ssl` loads a key only from a path. A pipe keeps the key off the disk, and works on a read-only file system.
+    """
+    reading, writing = os.pipe()
+    with open(reading, "rb"):
+        with open(writing, "wb", buffering=0) as writer:
+            os.set_blocking(writing, False)
+            if (written := writer.write(data)) != len(data):
+                raise OSError(errno.EFBIG, f"one of the files is larger than {written} bytes")
+        yield f"/dev/fd/{reading}"
 
 
 class _OnDemandTrust(ssl.SSLContext):
@@ -279,7 +285,7 @@ class ReloadingTrust(_OnDemandTrust):
         with contextlib.suppress(OSError, TlsError):  # The file may be half written; the next connection tries again.
             version = _file_version(self.file)
             if version != self.loaded_version:
-                _add_authorities(self, pem_files.certificates(pem_files.read(self.file), self.file))
+                self.load_verify_locations(cadata=pem_files.certificates(pem_files.read(self.file), self.file).decode())
                 self.loaded_version = version
 
 
@@ -296,7 +302,8 @@ def client_context_from_file(authority: Path | None) -> ssl.SSLContext:
     context = ReloadingTrust(ssl.PROTOCOL_TLS_CLIENT)
     with _explain_load_errors(authority):
         context.file, context.loaded_version = authority.absolute(), _file_version(authority)
-        _add_authorities(context, pem_files.certificates(pem_files.read(authority, allow_pipe=True), authority))
+        authorities = pem_files.certificates(pem_files.read(authority, allow_pipe=True), authority)
+        context.load_verify_locations(cadata=authorities.decode())
     return _configure_context(context)
 
 
@@ -331,6 +338,18 @@ def parse_certificates(pem: bytes) -> list[x509.Certificate]:
     except (x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as e:
         raise ValueError(str(e)) from None
     return certificates
+
+
+@lru_cache(maxsize=4096)
+def split_certificates(pem: bytes) -> tuple[bytes, ...]:
+    """Returns each certificate in `pem` as PEM of its own, or an empty tuple if `pem` cannot be parsed."""
+    from cryptography import x509
+    from cryptography.hazmat.primitives.serialization import Encoding
+
+    try:
+        return tuple(certificate.public_bytes(Encoding.PEM) for certificate in x509.load_pem_x509_certificates(pem))
+    except (ValueError, x509.InvalidVersion):
+        return ()
 
 
 @lru_cache(maxsize=4096)
@@ -386,14 +405,6 @@ def _configure_context(context: ssl.SSLContext) -> ssl.SSLContext:
     return context
 
 
-def _add_authorities(context: ssl.SSLContext, authorities: bytes) -> None:
-    if b"BEGIN TRUSTED CERTIFICATE" in authorities:  # OpenSSL reads the trust settings of such blocks only from a file.
-        with pem_files.as_file(authorities) as path:
-            context.load_verify_locations(path)
-    else:
-        context.load_verify_locations(cadata=authorities.decode())
-
-
 @contextlib.contextmanager
 def _explain_load_errors(authority: Path) -> Iterator[None]:
     try:
@@ -416,14 +427,13 @@ def _explain_pair_error(files: TlsFiles, pem: TlsPem, error: OSError) -> str:
 
     certificate, *others = parse_certificates(pem.certificate)
     try:
-        client_context(pem.certificate)
         expected = certificate.public_key()
-    except (ssl.SSLError, ValueError, UnsupportedAlgorithm):
+    except (ValueError, UnsupportedAlgorithm):
         return f"{files.certificate} contains a certificate that is damaged or has an unsupported type of key"
     try:
         key = load_pem_private_key(pem.key, None, unsafe_skip_rsa_key_validation=True)  # It is only compared.
     except (ValueError, TypeError, UnsupportedAlgorithm):
-        return f"{files.key} contains a private key that is damaged or of an unsupported type"
+        return f"{files.key} contains a private key that is damaged, incomplete or of an unsupported type"
     if key.public_key() != expected:
         order = "; the member's own certificate must be the first in that file" if others else ""
         return f"the key in {files.key} does not belong to the certificate in {files.certificate}{order}"

@@ -116,7 +116,7 @@ async def execute_order(
 
 def _read_secret(name: str) -> str:
     file = Path(SECRETS) / name
-    return file.read_text() if file.exists() else ""
+    return file.read_text("utf-8-sig") if file.exists() else ""
 
 
 async def main() -> int:

@@ -15,14 +15,21 @@ from __future__ import annotations
 
 import base64
 import ipaddress
-import re
 import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
 from oarlock.cluster.quorum_size import quorum
-from oarlock.tls import CertificateInfo, TlsError, TlsPem, certificate_infos, matches_host, parse_certificates
+from oarlock.tls import (
+    CertificateInfo,
+    TlsError,
+    TlsPem,
+    certificate_infos,
+    matches_host,
+    parse_certificates,
+    split_certificates,
+)
 from oarlock.tls import pem as pem_files
 from oarlock.tls.ca import MAX_COMMON_NAME_BYTES, KeyPair, chain_expiry, common_name
 from oarlock.tls.checks import chain_rejection, missing_usages
@@ -52,8 +59,6 @@ CA_PUBLICATION_PERIOD = timedelta(hours=24)
 AUTHORITY_KEY = "ca.crt"
 SIGNED_BY, SINCE, OLD_UNTIL = names.SIGNED_BY_ANNOTATION, f"{names.GROUP}/since", f"{names.GROUP}/old-until"
 AFTER_LOSS = f"{names.GROUP}/after-loss"  # marks a Secret whose CA has replaced a lost one
-
-_CERTIFICATE = re.compile(b"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
@@ -535,9 +540,7 @@ def merge_bundles(new: bytes, old: bytes, now: datetime) -> bytes:
 
 def _split_bundle(pem: bytes) -> Iterable[tuple[CertificateInfo, bytes]]:
     return [
-        (certificate_info, text + b"\n")
-        for text in _CERTIFICATE.findall(pem)
-        for certificate_info in _parse_certificates(text)
+        (certificate_info, text) for text in split_certificates(pem) for certificate_info in _parse_certificates(text)
     ]
 
 

@@ -68,6 +68,9 @@ def test_a_deletion_is_found_and_the_time_before_it_is_restored(tmp_path, member
         assert "oarlock_archive_gaps 0.0" in archiver.get("/metrics").text
 
         assert "--identity" in shell.fails("archive", "log")[1]
+        (tmp_path / "wide").write_text(str(identity), "utf-16")
+        _, error = shell.fails("archive", "log", "--identity", str(tmp_path / "wide"))
+        assert f"{tmp_path / 'wide'} is not UTF-8" in error
         shell.environment["OARLOCK_ARCHIVE_IDENTITY"] = str(tmp_path / "key")
         revision, _, *rest = shell("archive", "log", "--deleted", "--prefix", "app/").split("\t")
         assert rest == ["(anonymous)", "delete", "app/\\x1b[2J"]

@@ -91,7 +91,7 @@ def test_put_from_a_pipe_warns_only_about_a_likely_mistake(shell: Shell) -> None
     [
         (b" \n", "is empty"),
         ('{"then": [\n  {"put": "éé"},]}'.encode(), "line 2, column 17"),
-        ('{"then": [\r\n  {"put": "éé"},]}'.encode("utf-16"), "line 2, column 17"),
+        ('{"then": [\r\n  {"put": "éé"},]}'.encode("utf-8-sig"), "line 2, column 17"),
         (b'{"then": [\n  {}\n', "ends at line 2, column 5"),
         (b'{"then":\n "caf\xe9"}', "not UTF-8 at line 2, column 6"),
     ],

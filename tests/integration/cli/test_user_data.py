@@ -96,13 +96,22 @@ def test_seconds_keep_every_digit(shell: Shell) -> None:
     assert b"\t1234567.5\n" in shell.output("lease", "list")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_transaction_is_sent_as_it_was_written(shell: Shell, encoding: str) -> None:
     twice = '{"if": [{"key": "no", "exists": true}],\r\n "if": [], "then": [{"put": "guarded", "value": "1"}]}\r\n'
     assert shell.run("txn", stdin=twice.encode(encoding)).returncode == FAILED
     assert shell.run("get", "guarded").returncode == FAILED
     shell.output("txn", "-", stdin=f'{{"then": [{{"put": "{encoding}", "value": "é"}}]}}\r\n'.encode(encoding))
     assert shell.output("get", encoding) == "é".encode()
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le"])
+def test_transaction_in_utf_16_is_rejected_with_its_source(shell: Shell, encoding: str, tmp_path: pathlib.Path) -> None:
+    file = tmp_path / "move.json"
+    file.write_text('{"then": [{"put": "wide", "value": "1"}]}', encoding)
+    for source, result in ((file, shell.run("txn", str(file))), ("stdin", shell.run("txn", stdin=file.read_bytes()))):
+        assert (result.returncode, f"in {source} is not UTF-8" in result.stderr.decode()) == (USAGE, True)
+    assert shell.run("get", "wide").returncode == FAILED
 
 
 @pytest.mark.parametrize("body", [b"", b"{", b"[" * 100_000, b'{"then": [{"put": "caf\xe9"}]}'], ids=len)
@@ -223,22 +232,27 @@ def test_value_of_exactly_the_limit_is_stored(shell: Shell) -> None:
     assert shell.output("get", "largest") == value
 
 
-def test_non_blocking_pipes_lose_no_bytes(shell: Shell) -> None:
+def test_non_blocking_stdin_is_rejected_instead_of_truncating_the_value(shell: Shell) -> None:
+    reading, writing = os.pipe()
+    with tempfile.TemporaryFile() as output, open(reading, "rb") as source, open(writing, "wb", buffering=0) as sink:
+        fcntl.fcntl(source, fcntl.F_SETFL, os.O_NONBLOCK)
+        sink.write(b"the first half")
+        assert shell.start("put", "halved", files=(source, output, output)).wait(120) == FAILED
+        output.seek(0)
+        assert b"stdin is non-blocking" in output.read()
+    assert shell.run("get", "halved").returncode == FAILED
+
+
+def test_non_blocking_stdout_loses_no_bytes(shell: Shell) -> None:
     value = os.urandom(1 << 20)
-    with tempfile.TemporaryFile() as other:
-        for command in ("put", "get"):
-            reading, writing = os.pipe()
-            with open(reading, "rb") as source, open(writing, "wb") as sink:
-                theirs = source if command == "put" else sink
-                fcntl.fcntl(theirs, fcntl.F_SETFL, os.O_NONBLOCK)
-                files = (source, other, other) if command == "put" else (other, sink, other)
-                process = shell.start(command, "piped", files=files)
-                theirs.close()
-                if command == "put":
-                    sink.write(value)
-                else:
-                    assert source.read() == value
-            assert process.wait(120) == 0
+    shell.output("put", "piped", stdin=value)
+    reading, writing = os.pipe()
+    with tempfile.TemporaryFile() as other, open(reading, "rb") as source, open(writing, "wb") as sink:
+        fcntl.fcntl(sink, fcntl.F_SETFL, os.O_NONBLOCK)
+        process = shell.start("get", "piped", files=(other, sink, other))
+        sink.close()
+        assert source.read() == value
+    assert process.wait(120) == 0
 
 
 def test_get_escapes_control_characters_on_a_terminal(shell: Shell) -> None:

@@ -31,13 +31,17 @@ async def test_an_unusable_secret_is_reported_and_members_keep_their_certificate
         ({"tls_key": openssl(tmp_path, ENCRYPT)}, "tls.key is encrypted with a password"),
         ({"tls_crt": openssl(tmp_path, "x509 -in m1.pem -outform DER")}, "tls.crt does not contain a PEM certificate"),
         ({"ca_crt": mine.certificate + mine.certificate[:200]}, "ca.crt is incomplete"),
+        (
+            {"ca_crt": mine.certificate.decode().encode("utf-16")},
+            "ca.crt does not contain a PEM certificate: it is not UTF-8",
+        ),
         ({"tls_crt": early.certificate, "tls_key": early.key}, "is not yet valid"),
     ]:
         give(sim, mine, HOSTS, **files)
         await sim.run(5, reconciler)
         assert cause in condition_text(sim, "Degraded")
         assert shown(sim) == {first}
-    second = give(sim, mine, HOSTS, ca_crt=b"  " + mine.certificate.replace(b"\n", b"\r\n  "))
+    second = give(sim, mine, HOSTS, ca_crt=b"\xef\xbb\xbf" + mine.certificate.replace(b"\n", b"\r\n"))
     await sim.run(20, reconciler)
     assert shown(sim) == {second}
 

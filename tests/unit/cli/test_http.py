@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import socket
 import threading
 from pathlib import Path
@@ -227,14 +226,21 @@ def test_endpoints_may_be_separated_by_commas() -> None:
         b"  secret\n",
         b"secret\r\n\r\n",
         b"\xef\xbb\xbfsecret\r\n",
-        "secret\r\n".encode("utf-16"),
-        codecs.BOM_UTF16_BE + "secret\n".encode("utf-16-be"),
     ],
 )
-def test_token_file_is_read_regardless_of_encoding_and_whitespace(saved: bytes, tmp_path: Path) -> None:
+def test_token_file_is_read_regardless_of_a_byte_order_mark_and_whitespace(saved: bytes, tmp_path: Path) -> None:
     path = tmp_path / "token"
     path.write_bytes(saved)
     assert read_token(path) == "secret"
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+def test_token_file_in_another_encoding_is_rejected_with_its_path_and_the_cause(encoding: str, tmp_path: Path) -> None:
+    path = tmp_path / "token"
+    path.write_text("secret\r\n", encoding)
+    with pytest.raises(CallError, match=f"token file {path} .* is not UTF-8 .* UTF-16") as raised:
+        read_token(path)
+    assert "secret" not in str(raised.value)
 
 
 def test_invalid_or_unreadable_token_file_is_rejected_with_its_path(tmp_path: Path) -> None:

@@ -203,12 +203,16 @@ def test_a_watch_does_not_copy_an_incomplete_message_for_each_piece():
     assert allocated < 20 * 500 * len(piece)
 
 
-@pytest.mark.parametrize("token", ["name.secret\r\n", "\ufeffname.secret", " name.secret "])
+@pytest.mark.parametrize(
+    "token", ["name.secret\r\n", "\ufeffname.secret", "\udcef\udcbb\udcbfname.secret", " name.secret "]
+)
 def test_a_token_from_a_file_is_cleaned(token):
     assert Client(token=token)._pools.borrow().headers["authorization"] == "Bearer name.secret"
 
 
-@pytest.mark.parametrize("token", ["name.secret\nsecond", "name.secret\0", "name.secreté", "Bearer name.secret"])
+@pytest.mark.parametrize(
+    "token", ["name.secret\nsecond", "name.secret\0", "name.secreté", "Bearer name.secret", "\udcff\udcfename.secret"]
+)
 def test_an_unusable_token_is_rejected_without_being_shown(token):
     with pytest.raises(ValueError, match="client token") as failure:
         Client(token=token)

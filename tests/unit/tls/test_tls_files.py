@@ -9,6 +9,7 @@ import os
 import re
 import shutil
 import ssl
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from tests.support.tls_files import read_certificate, read_credentials
 from oarlock import tls
 from oarlock.cli.serve import cert_reload
 from oarlock.cli.serve.cert_reload import CertificateReloader
+from oarlock.client.certificate import tls_context
 from oarlock.peers.client import PeerClient
 from oarlock.peers.tokens import ClusterTokens
 from oarlock.tls import TlsError, TlsFiles, client_context_from_file, pem
@@ -138,36 +140,71 @@ def test_a_certificate_that_is_not_a_ca_cannot_sign(first: TlsFiles) -> None:
 
 # -- forms of files
 
+BOM = b"\xef\xbb\xbf"
 LAYOUTS: dict[str, Callable[[bytes], bytes]] = {
-    "indented": lambda data: b"    " + data.replace(b"\n", b"\n    "),
-    "bom and crlf": lambda data: b"\xef\xbb\xbf" + data.replace(b"\n", b"\r\n"),
-    "cr": lambda data: data.replace(b"\n", b"\r"),
-    "utf-16": lambda data: data.decode().encode("utf-16"),
-    "one line": lambda data: data.replace(b"\n", b" "),
+    "bom and crlf": lambda data: BOM + data.replace(b"\n", b"\r\n"),
     "no last line end": bytes.strip,
-    "latin-1 comment": lambda data: b"# M\xfcller\n" + data,
+    "trailing spaces": lambda data: data.replace(b"\n", b"  \n"),
+    "comment": lambda data: "# Müller\n".encode() + data,
 }
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
-def test_the_layout_of_a_file_does_not_matter(files: TlsFiles, layout: str) -> None:
-    expected = tls.read_pem(files)
+def test_common_layouts_of_a_file_give_the_same_result(files: TlsFiles, layout: str) -> None:
+    expected = read_credentials(files)
     for path in files:
         path.write_bytes(LAYOUTS[layout](path.read_bytes()))
-    assert tuple(tls.read_pem(files)) == tuple(expected)
-    handshake(client_context_from_file(files.authority), read_credentials(files).client_port)
+    member = read_credentials(files)
+    assert (member.certificate, member.authorities) == (expected.certificate, expected.authorities)
+    assert handshake(
+        tls_context(*map(str, (files.authority, files.certificate, files.key))), member.peer_port
+    ).getpeercert()
 
 
-def test_each_ca_of_a_joined_file_is_trusted_unless_it_is_commented_out(files: TlsFiles, tmp_path: Path) -> None:
+def test_no_ca_of_a_joined_file_is_silently_skipped(files: TlsFiles, tmp_path: Path) -> None:
     own, other = files.authority.read_bytes(), plain_ca(tmp_path, "other").read_bytes()
-    for joined, count in [
-        (other.strip() + own, 2),
-        (other + b"\xef\xbb\xbf" + own, 2),
-        (own + LAYOUTS["indented"](other), 2),
-        (own + b"# " + other.replace(b"\n", b"\n# "), 1),
+    server = read_credentials(files).client_port
+    for layout in LAYOUTS.values():
+        files.authority.write_bytes(other + layout(own))
+        assert len(read_credentials(files).authorities) == 2
+        handshake(client_context_from_file(files.authority), server)
+    for joined, cause in [
+        (other.strip() + own, "would ignore"),
+        (other + b"  " + own.replace(b"\n", b"\n  "), "would ignore"),
+        (other + b"# " + own, "would ignore"),
+        (other + own.replace(b"\n", b"\r"), "would ignore"),
+        (other + own.replace(b" CERTIFICATE", b" TRUSTED CERTIFICATE"), "would ignore"),
+        (other + own.decode().encode("utf-16-le"), "UTF-16"),
+        (other + own[:200], "is incomplete"),
     ]:
         files.authority.write_bytes(joined)
-        assert len(read_credentials(files).authorities) == count
+        for load in (lambda: read_credentials(files), lambda: client_context_from_file(files.authority)):
+            with pytest.raises(TlsError, match=f"{files.authority} .*{cause}"):
+                load()
+
+
+def test_a_reload_rejects_a_ca_file_that_is_cut_in_its_second_certificate(
+    files: TlsFiles, second: TlsFiles, tmp_path: Path
+) -> None:
+    certificates = CertificateReloader(files, *HOSTS)
+    own, other = files.authority.read_bytes(), plain_ca(tmp_path, "other").read_bytes()
+    for length in range(len("-----BEGIN"), len(other.strip())):
+        files.authority.write_bytes(own + other[:length])
+        with pytest.raises(TlsError, match=str(files.authority)):
+            certificates.reload()
+    assert_rejected(certificates, files, second, "is incomplete")
+
+
+def test_a_key_in_the_file_of_the_token_ca_is_not_published(files: TlsFiles, tmp_path: Path) -> None:
+    authority, file = new_ca("tokens", datetime.datetime.now(datetime.UTC), 5), tmp_path / "tokens.pem"
+    file.write_bytes(authority.key + authority.certificate)
+    assert CertificateReloader(files, token_ca=file).now.client_ca.token_authorities == authority.certificate
+
+
+def test_a_certificate_file_that_exceeds_a_pipe_is_rejected_without_a_wait(files: TlsFiles) -> None:
+    files.certificate.write_bytes(files.certificate.read_bytes() + b"# A comment.\n" * 200_000)
+    with pytest.raises(TlsError, match=f"{files.certificate} .* is larger than"):
+        read_credentials(files)
 
 
 def test_one_file_may_hold_the_key_and_the_certificate(files: TlsFiles) -> None:
@@ -175,22 +212,10 @@ def test_one_file_may_hold_the_key_and_the_certificate(files: TlsFiles) -> None:
     assert read_credentials(files._replace(certificate=files.key)).certificate == read_certificate(files.certificate)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("copies", [1, 500])
-def test_the_trust_settings_of_a_ca_apply(files: TlsFiles, tmp_path: Path, copies: int) -> None:
-    """500 copies do not fit into a pipe."""
-    server, settings = read_credentials(files).client_port, tmp_path / "settings.pem"
-    settings.write_bytes(copies * openssl(tmp_path, "x509 -in ca.crt -addtrust serverAuth"))
-    handshake(client_context_from_file(settings), server)
-    settings.write_bytes(copies * openssl(tmp_path, "x509 -in ca.crt -addreject serverAuth"))
-    with pytest.raises(ssl.SSLCertVerificationError):
-        handshake(client_context_from_file(settings), server)
-
-
 def test_a_client_reads_its_ca_from_a_pipe_but_never_waits_for_one_later(files: TlsFiles) -> None:
     server = read_credentials(files).client_port
-    with pem.as_file(files.authority.read_bytes()) as path:
-        handshake(client_context_from_file(Path(path)), server)
+    with subprocess.Popen(["cat", files.authority], stdout=subprocess.PIPE) as cat:
+        handshake(client_context_from_file(Path(f"/dev/fd/{cat.stdout.fileno()}")), server)
     client = client_context_from_file(files.authority)
     files.authority.unlink()
     os.mkfifo(files.authority)
@@ -220,22 +245,17 @@ DAMAGES: dict[str, Callable[[Path], object]] = {
     "is a pipe": lambda path: replace(path, os.mkfifo),
     "is a device": lambda path: replace(path, lambda path: path.symlink_to("/dev/zero")),
     "larger than 8 MiB": lambda path: os.truncate(path, pem.MAX_BYTES + 1),
-    "the file is empty": lambda path: path.write_bytes(b""),
-    "has no END line": lambda path: path.write_bytes(path.read_bytes()[:-30]),
-    "ends within a BEGIN line": lambda path: path.write_bytes(path.read_bytes() + b"-----BEG"),
+    "does not contain a PEM": lambda path: path.write_bytes(b""),
+    "incomplete": lambda path: path.write_bytes(path.read_bytes()[:-30]),
     "DER": lambda path: path.write_bytes(converted(path, "-outform DER")),
-    "encoded in base64": lambda path: path.write_bytes(base64.b64encode(path.read_bytes())),
-    "instead of line breaks": lambda path: path.write_bytes(path.read_bytes().replace(b"\n", b"\\n")),
-    "not valid base64": lambda path: path.write_bytes(path.read_bytes().replace(b"\nM", b"\n?", 1)),
+    "UTF-16": lambda path: path.write_text(path.read_text(), "utf-16"),
+    "is not UTF-8 at line 1": lambda path: path.write_bytes(b"# M\xfcller\n" + path.read_bytes()),
+    "no line such as -----BEGIN": lambda path: path.write_bytes(base64.b64encode(path.read_bytes())),
+    "must consist only of a marker": lambda path: path.write_bytes(path.read_bytes().replace(b"\n", b"\\n")),
+    "without indentation": lambda path: path.write_bytes(b"  " + path.read_bytes().replace(b"\n", b"\n  ")),
+    "is damaged": lambda path: path.write_bytes(path.read_bytes().replace(b"\nM", b"\n?", 1)),
     "that is damaged": lambda path: path.write_bytes(without_a_line(path)),
 }
-
-
-@pytest.mark.parametrize("ending", [b"\n-", b"\r-"])
-def test_a_binary_certificate_is_not_mistaken_for_a_half_written_one(files: TlsFiles, ending: bytes) -> None:
-    """A certificate ends with its signature, whose last bytes can look like the start of a BEGIN line."""
-    with pytest.raises(TlsError, match="it is binary"):
-        pem.certificates(converted(files.certificate, "-outform DER")[:-2] + ending, "tls.crt")
 
 
 def assert_rejected(certificates: CertificateReloader, files: TlsFiles, good: TlsFiles, cause: str) -> str:
@@ -277,10 +297,13 @@ def test_files_that_do_not_fit_together_are_named(first: TlsFiles, second: TlsFi
     for wrong, cause in [
         (first._replace(key=second.key), "does not belong to the certificate"),
         (second._replace(key=first.key), "does not belong to the certificate"),
-        (first._replace(certificate=first.key, key=first.certificate), "the files are swapped"),
+        (
+            first._replace(certificate=first.key, key=first.certificate),
+            f"{first.key} does not contain a PEM certificate",
+        ),
         (first._replace(certificate=backwards), "must be the first in that file"),
-        (first._replace(certificate=first.key.with_suffix(".csr")), "it contains a certificate signing request"),
-        (first._replace(authority=first.key), "it contains a private key"),
+        (first._replace(certificate=first.key.with_suffix(".csr")), "csr does not contain a PEM certificate"),
+        (first._replace(authority=first.key), f"{first.key} does not contain a PEM certificate"),
         (signed(first.authority, "weak", key="-newkey rsa:512 -nodes"), "weak.pem has a key that is too small"),
     ]:
         with pytest.raises(TlsError, match=cause):

@@ -18,9 +18,9 @@ from oarlock.archive.encryption import parse_identities
 from oarlock.archive.errors import ArchiveError
 from oarlock.archive.reading.targets import Target
 from oarlock.base import system
+from oarlock.base.text import decode_text
 from oarlock.base.times import parse_time, unix_ms
 from oarlock.cli.backup.download_target import exit_on_signals
-from oarlock.cli.inputs import read_up_to
 from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock.cli.progress import progress_notes
 from oarlock.object_store.interface import BackupStore, StoreError
@@ -109,8 +109,11 @@ def _read_identities(path: Path | None) -> list[Any]:
         return []
     if "AGE-SECRET-KEY-" in str(path).upper():
         raise CommandError("--identity takes the path of a file, not the key itself", USAGE)
+    subject = f"the identity file {path}"
     try:
         with path.open("rb") as file:
-            return parse_identities(read_up_to(file, MAX_IDENTITY_BYTES))
+            return parse_identities(decode_text(file.read(MAX_IDENTITY_BYTES), subject), subject)
     except OSError as error:
-        raise CommandError(f"the identity file {path} cannot be read: {error.strerror}", reason="file_error") from None
+        raise CommandError(f"{subject} cannot be read: {error.strerror}", reason="file_error") from None
+    except ValueError as error:
+        raise ArchiveError(str(error)) from None

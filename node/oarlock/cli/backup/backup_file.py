@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
 from oarlock.cli.backup.download_target import exit_on_signals
 from oarlock.cli.backup_check import inspect_backup
-from oarlock.cli.inputs import read_up_to, stdin, stdin_is_terminal
+from oarlock.cli.inputs import stdin, stdin_is_terminal
 from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock.etcd_snapshot.bbolt_reader import is_bbolt
 
@@ -121,9 +121,9 @@ def _copy_to_temporary_file(source: BinaryIO) -> Iterator[Path]:
     `verify_backup` needs only those bytes to reject the file.
     """
     with exit_on_signals(), tempfile.NamedTemporaryFile(prefix="oarlock-") as file:
-        head = read_up_to(source, HEAD_BYTES)
+        head = source.read(HEAD_BYTES)
         file.write(head)
-        while (LMDB_MAGIC in head or is_bbolt(head)) and (piece := read_up_to(source, PIECE_BYTES)):
+        while (LMDB_MAGIC in head or is_bbolt(head)) and (piece := source.read(PIECE_BYTES)):
             file.write(piece)
         file.flush()
         yield Path(file.name)

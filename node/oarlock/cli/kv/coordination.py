@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import contextlib
 import json
 import re
@@ -13,6 +12,7 @@ from typing import Annotated
 import msgspec
 import typer
 
+from oarlock.base.text import decode_text, position_after
 from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.command_client import CommandClient
 from oarlock.cli.connections import connect
@@ -114,43 +114,38 @@ def txn(
 
       oarlock txn move.json | jq -e .succeeded
     """
-    body = _transaction(read_body(None if file == Path("-") else file, "the transaction", CEILING_REQUEST_BYTES))
+    source = None if file == Path("-") else file
+    saved = read_body(source, "the transaction", CEILING_REQUEST_BYTES)
+    body = _transaction(saved, f"the transaction in {source or 'stdin'}")
     with open_client(endpoint, client_token) as client:
         print_result(json.dumps(client.transact(body)), changed=True)
 
 
-def _transaction(saved: bytes) -> bytes:
-    """Converts the user's JSON text to UTF-8 without changing its content. Raises CommandError if it is not JSON.
+def _transaction(saved: bytes, subject: str) -> bytes:
+    """Returns the user's JSON text without changing its content. Raises CommandError if it is not JSON.
 
     The JSON is not decoded into Python values and serialized again, because that could round numbers. It would also
     drop a duplicate JSON key, which the member must see in order to reject the request.
     """
-    utf16 = saved.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # Windows PowerShell saves files this way.
     try:
-        text = saved.decode("utf-16" if utf16 else "utf-8-sig")
-    except UnicodeDecodeError as e:
-        position = _position_after(e.object[: e.start].decode(e.encoding, "replace"))
-        raise CommandError(f"the transaction is not UTF-8 at {position}: save it as UTF-8", USAGE) from None
+        text = decode_text(saved, subject)
+    except ValueError as e:
+        raise CommandError(str(e), USAGE) from None
     if not text.strip():
-        raise CommandError("the transaction is empty: for an example, see `oarlock txn --help`", USAGE)
+        raise CommandError(f"{subject} is empty: for an example, see `oarlock txn --help`", USAGE)
     try:
         return bytes(msgspec.json.decode(text, type=msgspec.Raw))
     except (msgspec.DecodeError, RecursionError) as e:
-        raise CommandError(f"the transaction is not valid JSON: {_syntax_error(text, str(e))}", USAGE) from None
+        raise CommandError(f"{subject} is not valid JSON: {_syntax_error(text, str(e))}", USAGE) from None
 
 
 def _syntax_error(text: str, message: str) -> str:
     """Replaces the byte offset in a message of msgspec by a line and a column."""
     if found := re.fullmatch(r"JSON is malformed: (.*) \(byte (\d+)\)", message):
-        return f"{found[1]} at {_position_after(text.encode()[: int(found[2])].decode(errors='ignore'))}"
+        return f"{found[1]} at {position_after(text.encode()[: int(found[2])].decode(errors='ignore'))}"
     if "truncated" in message:
-        return f"it ends at {_position_after(text.rstrip())}, where a closing bracket or quote is missing"
+        return f"it ends at {position_after(text.rstrip())}, where a closing bracket or quote is missing"
     return message
-
-
-def _position_after(text: str) -> str:
-    lines = text.split("\n")
-    return f"line {len(lines)}, column {len(lines[-1]) + 1}"
 
 
 def _lease_id(argument: str) -> str:

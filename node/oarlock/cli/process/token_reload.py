@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from oarlock.cli.inputs import read_up_to
 from oarlock.cli.output import CommandError
 from oarlock.cli.redaction import resembles_token
 from oarlock.cluster.token import decode_token
@@ -20,14 +19,14 @@ if TYPE_CHECKING:
     from oarlock.peers.tokens import ClusterTokens
 
 EVERY_SECONDS = 5.0
-MAX_FILE_BYTES = 64 * 1024  # This is twice the limit for request headers, because UTF-16 uses two bytes per character.
+MAX_FILE_BYTES = 64 * 1024
 
 
 def read_token(path: Path) -> str:
-    """Returns the token in a file, which may be in any encoding that `decode_token` supports. Raises CommandError."""
+    """Returns the token in a file. Raises CommandError."""
     try:
         with path.open("rb") as file:
-            data = read_up_to(file, MAX_FILE_BYTES + 1)
+            data = file.read(MAX_FILE_BYTES + 1)
         if len(data) > MAX_FILE_BYTES:
             raise ValueError(f"it is larger than {MAX_FILE_BYTES // 1024} KiB")
         return decode_token(data)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
+from oarlock.base.text import decode_text
 from oarlock.object_store.azure_client import ContainerSettings
 from oarlock.object_store.bucket import Bucket
 from oarlock.object_store.folder import Folder
@@ -68,4 +69,7 @@ def _open_container(azure: AzureDestination, directory: str, environment: Mappin
 
 def _read_ca() -> bytes | None:
     file = Path(STORE_SECRET, "ca.crt")
-    return file.read_bytes() if file.exists() else None
+    try:
+        return decode_text(file.read_bytes(), "ca.crt in the destination's Secret").encode() if file.exists() else None
+    except ValueError as error:
+        raise StoreError(str(error)) from None
