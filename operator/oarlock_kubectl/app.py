@@ -17,7 +17,7 @@ from rich.live import Live
 from rich.text import Text
 
 from oarlock.base.stdio import printable
-from oarlock.cli.command_base import OutputCommand
+from oarlock.cli.command_base import OutputCommand, leading_option
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import (
     FAILED,
@@ -78,6 +78,9 @@ def root(
         bool,
         typer.Option("--version", callback=_print_version, is_eager=True, help="Print the plugin's version and exit."),
     ] = False,
+    namespace: Annotated[str | None, leading_option("--namespace", "-n")] = None,
+    context: Annotated[str | None, leading_option("--context")] = None,
+    kubeconfig: Annotated[str | None, leading_option("--kubeconfig")] = None,
 ) -> None:
     """Inspect, diagnose, back up and recover RaftClusters."""
 

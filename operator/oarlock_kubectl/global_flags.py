@@ -8,8 +8,7 @@ from contextvars import ContextVar
 from itertools import pairwise
 from typing import Any, ClassVar
 
-from oarlock.cli.command_base import RootGroup
-from oarlock.cli.flag_values import BOOLEANS, takes_no_value
+from oarlock.cli.command_base import BOOLEANS, RootGroup, takes_no_value
 
 WITH_VALUE = (
     *("--as", "--as-group", "--as-uid", "--as-user-extra", "--user", "--token", "--client-certificate", "--client-key"),
@@ -33,10 +32,7 @@ GIVEN_FLAGS: ContextVar[tuple[str, ...]] = ContextVar("global_flags", default=()
 class RootWithGlobalFlags(RootGroup):
     """The root command. It removes kubectl's global flags from the arguments, and stores them in `GIVEN_FLAGS`."""
 
-    connection_options: ClassVar[Mapping[str, str]] = {
-        "-n": "--namespace",
-        **{name: name for name in ("--namespace", "--context", "--kubeconfig")},
-    }
+    connection_options: ClassVar[Sequence[str]] = ("--namespace", "--context", "--kubeconfig")
     advice_by_unknown_command: ClassVar[Mapping[str, str]] = dict.fromkeys(
         ("top", "health", "get", "describe"), "To see the cluster's health, run `kubectl raft status`"
     )

@@ -61,7 +61,7 @@ def page(program: str, app: typer.Typer, introduction: str) -> str:
         ((f"[`{name}`](#{name.replace(' ', '-')})", cell(_summary(command))) for name, command in commands.items()),
     )
     head = f"This page lists every command and option of `{program}`. `--help` prints the same text. {introduction}"
-    names = ", ".join(f"`{name}`" for name in dict.fromkeys(root.connection_options.values()))  # type: ignore[attr-defined]
+    names = ", ".join(f"`{name}`" for name in root.connection_options)  # type: ignore[attr-defined]
     head += f"\n\nThe connection options ({names}) may stand before or after the command's name. {DURATION_FORMS}" + (
         ", unless the option's name ends in `-ms`." if program == "oarlock" else "."
     )

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from importlib import import_module
 from typing import Annotated, Any, ClassVar
 
 import typer
 
-from oarlock.cli.command_base import Command, Group, OutputCommand, RootGroup
+from oarlock.cli.command_base import Command, Group, OutputCommand, RootGroup, leading_option
 from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE
 from oarlock.version import __version__
 
@@ -58,11 +58,10 @@ _OR_UNDO = ". To bring keys back in a running cluster, run `oarlock undo`"
 
 
 class _Root(RootGroup):
-    connection_options: ClassVar[Mapping[str, str]] = {
-        **dict.fromkeys(("-e", "--endpoint", "--endpoints"), "--endpoint"),
-        **dict.fromkeys(("-p", "--peer", "--peers"), "--peer"),
-        **{name: name for name in ("--token", "--token-file", "--ca-file", "--cert-file", "--key-file")},
-    }
+    connection_options: ClassVar[Sequence[str]] = (
+        *("--endpoint", "--peer", "--token", "--token-file"),
+        *("--ca-file", "--cert-file", "--key-file"),
+    )
     advice_by_unknown_command: ClassVar[Mapping[str, str]] = {
         **dict.fromkeys(("restore", "snapshot restore", "cluster restore"), _RESTORE + _OR_UNDO),
         "archive restore": _RESTORE_ARCHIVE + _OR_UNDO,
@@ -128,6 +127,10 @@ def _root(
     version: Annotated[
         bool, typer.Option("--version", callback=_version, is_eager=True, help="Print the version and exit.")
     ] = False,
+    endpoint: Annotated[list[str] | None, leading_option("--endpoint", "-e")] = None,
+    peer: Annotated[list[str] | None, leading_option("--peer", "-p")] = None,
+    token: Annotated[str | None, leading_option("--token")] = None,
+    token_file: Annotated[str | None, leading_option("--token-file")] = None,
     ca_file: Annotated[
         str | None,
         _file_option(

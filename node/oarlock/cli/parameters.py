@@ -5,6 +5,7 @@ therefore hold for every command, without further declarations:
 
 * A parameter is a duration if it is a float, or if it is an integer whose name ends in `seconds` or `_ms`. It accepts a
   number, which is in milliseconds for `_ms` and otherwise in seconds, or a text with units such as `1h30m`.
+* A connection option gets the value that was given before the command's name. Two different values are an error.
 * The help shows no value after a flag. After any other option, it shows a word such as `URL`, `FILE` or `N`.
 """
 
@@ -61,6 +62,14 @@ class _Parameter:
 
 
 class _Option(_Parameter, TyperOption):
+    def consume_value(self, ctx: Any, opts: Any) -> Any:
+        if (name := self.opts[0]) in ctx.find_root().command.connection_options:
+            given, value = given_connection_options(ctx), opts.get(self.name)
+            if value is not None and given.setdefault(name, value) != value and not ctx.resilient_parsing:
+                ctx.fail(f"{name} is given before and after the command's name, with different values: give it once")
+            opts = {self.name: given.get(name)}
+        return super().consume_value(ctx, opts)
+
     def display_type_rich(self, ctx: Any) -> str:
         return self.metavar or _placeholder(self)
 
@@ -85,6 +94,12 @@ def adopt(parameter: Any) -> Any:
     if isinstance(parameter.default, float):
         adopted.default = format_duration(parameter.default)
     return adopted
+
+
+def given_connection_options(ctx: Any) -> dict[str, Any]:
+    """Returns the connection options that have been parsed so far, by their long names."""
+    given: dict[str, Any] = ctx.meta.setdefault("oarlock.connection_options", {})
+    return given
 
 
 def is_duration(parameter: Any) -> bool:

@@ -70,7 +70,7 @@ def test_a_missing_key_that_looks_like_a_prefix_gets_advice(shell: Shell, comman
 def test_host_and_port_may_precede_the_command(shell: Shell) -> None:
     endpoint, peer = (shell.variables[f"OARLOCK_{name}"].removeprefix("http://") for name in ("ENDPOINTS", "PEERS"))
     without = shell.having(OARLOCK_ENDPOINTS="invalid", OARLOCK_PEERS="invalid")
-    without.output("--endpoints", endpoint, "put", "timed", "v", "--ttl", "1h30m")
+    without.output("--endpoint", endpoint, "put", "timed", "v", "--ttl", "1h30m")
     assert b"\t5400\n" in shell.output("lease", "list")
     assert peer.encode() in without.output("-p", peer, "member", "list")
 

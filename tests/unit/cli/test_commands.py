@@ -188,18 +188,23 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str, bytes]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("value", ["-1", "-0.5", "-1e5", "-----BEGIN KEY-----\nf", "--- a", "- item", "-hello", "-"])
-def test_value_may_begin_with_a_dash(value: str, sent: list[tuple[str, str, bytes]]) -> None:
-    stdin = value if value == "-" else ""
-    result = CliRunner().invoke(build_app(), ["put", "a", value, "--create"], input=stdin)
-    assert (result.exit_code, result.stdout) == (0, "7\n")
+@pytest.mark.parametrize("value", ["-1", "-0.5", "-1e5", "-----BEGIN KEY-----\nf", "--- a", "- item", "-hello"])
+def test_value_that_begins_with_a_dash_needs_the_separator(value: str, sent: list[tuple[str, str, bytes]]) -> None:
+    code, output = run("put", "a", value, "--create")
+    assert (code, sent) == (USAGE, []), output
+    assert run("put", "a", "--create", "--", value) == (0, "7\n")
     assert sent == [("PUT", "/v1/kv/a", value.encode())]
 
 
+def test_a_dash_as_the_value_reads_stdin(sent: list[tuple[str, str, bytes]]) -> None:
+    result = CliRunner().invoke(build_app(), ["put", "a", "-", "--create"], input="piped")
+    assert (result.exit_code, sent) == (0, [("PUT", "/v1/kv/a", b"piped")])
+
+
 def test_key_may_begin_with_a_dash(sent: list[tuple[str, str, bytes]]) -> None:
-    assert run("put", "-1", "-2", "--idempotency-key", "-3") == (0, "7\n")
+    assert run("put", "--idempotency-key", "-3", "--", "-1", "-2") == (0, "7\n")
     assert run("put", "a", "--", "--crate") == (0, "7\n")
-    assert run("get", "-1")[0] == FAILED
+    assert run("get", "--", "-1")[0] == FAILED
     assert sent == [("PUT", "/v1/kv/-1", b"-2"), ("PUT", "/v1/kv/a", b"--crate"), ("GET", "/v1/kv/-1", b"")]
 
 

@@ -23,8 +23,8 @@ from oarlock_kubectl.global_flags import SWITCHES
 
 TLS_VARIABLES = {"--ca-file": "OARLOCK_CA_FILE", "--cert-file": "OARLOCK_CERT_FILE", "--key-file": "OARLOCK_KEY_FILE"}
 SPELLINGS = [
-    ("-e", "--endpoint", "--endpoints"),
-    ("-p", "--peer", "--peers"),
+    ("-e", "--endpoint"),
+    ("-p", "--peer"),
     ("--token",),
     ("--token-file",),
     ("-n", "--namespace"),
@@ -100,7 +100,7 @@ def test_help_shows_a_placeholder_exactly_for_the_options_that_take_a_value() ->
     for one in EVERYTHING:
         page = one.help()
         assert not re.search(r"<(bool|str|int|float|list|path)", page), one
-        for option in one.options:
+        for option in (option for option in one.options if not option.hidden):
             name = max(option.secondary_opts or option.opts, key=len)
             shown = re.search(rf"^  (?:-\w, |\S+ / )?{name}(?: (\S+))?(?:  |$)", page, re.MULTILINE)
             assert shown, (one, name)
@@ -118,19 +118,14 @@ def test_help_groups_the_commands() -> None:
 @pytest.mark.parametrize("word", ["true", "False"])
 def test_no_flag_is_silently_followed_by_a_boolean(word: str, capsys: pytest.CaptureFixture[str]) -> None:
     for one in COMMANDS:
+        if one.path in (("lock",), ("elect",)):  # There, any number of words belong to the wrapped command.
+            continue
         for flag in flags_of(one) + list(SWITCHES) * (one.root is KUBECTL):
-            lines = [(flag, word, *one.required)]
-            if one.path not in (("lock",), ("elect",)):  # There, the last words belong to the wrapped command.
-                lines.append((*one.required, flag, word))
-            for line in lines:
-                try:
-                    stored = one.parse(*line)
-                except typer.TyperException as error:
-                    message = error.message
-                else:
-                    assert (one.path, stored.get("value")) == (("put",), word), (one, line)
-                    message = ""
-                assert f"{flag} takes no value" in message + capsys.readouterr().err, (one, line)
+            for line in ((flag, word, *one.required), (*one.required, flag, word)):
+                with pytest.raises(typer.TyperException) as raised:
+                    one.parse(*line)
+                message = raised.value.message + capsys.readouterr().err
+                assert re.search(f"{flag} takes no value|unexpected extra argument|not a valid name", message), (one, line)
 
 
 @pytest.mark.parametrize("word", ["false", "no", "0"])
@@ -167,26 +162,23 @@ def test_a_boolean_can_still_be_data(line: str, name: str, value: object, capsys
 
 
 @pytest.mark.parametrize("word", ["no", "Y", "off", "0"])
-def test_an_answer_after_a_flag_is_never_taken_as_a_prefix(word: str) -> None:
-    for name in ("undo", "diff", "list", "usage", "watch", "history", "delete"):
+def test_an_answer_after_a_flag_is_never_taken_as_a_prefix_to_change(word: str) -> None:
+    for name in ("undo", "delete"):
         one = BY_NAME[f"oarlock {name}"]
         for flag in flags_of(one):
             lines = [("cfg/", flag, word), (flag, word, "cfg/")]
-            for line in lines + [(flag, word)] * (flag not in ("--prefix", "-p") and not one.required):
-                with pytest.raises(typer.TyperException, match=f"{flag} takes no value|exit code 2"):
+            for line in lines + [(flag, word)] * (not one.required):
+                with pytest.raises(typer.TyperException, match=f"{flag} takes no value|extra argument|exit code 2"):
                     one.parse(*line)
 
 
-def test_an_option_never_takes_another_option_as_its_value() -> None:
-    for one in COMMANDS:
-        names = [option.opts[0] for option in one.options if not option.is_flag]
-        for name in names:
-            for following in ("--help", f"{names[0]}=x", *[flag for flag in flags_of(one) if flag != "--json"][:1]):
+def test_an_option_never_swallows_a_flag_of_a_command_that_asks_for_confirmation() -> None:
+    for one in (one for one in COMMANDS if {"--yes", "--force"} & set(flags_of(one))):
+        for name in (option.opts[0] for option in one.options if not option.is_flag):
+            for flag in set(flags_of(one)) - {"--json"}:
                 with pytest.raises(typer.TyperException, match=f"{name} needs a value"):
-                    one.parse(name, following, *one.required)
+                    one.parse(name, flag, *one.required)
     parse = BY_NAME["oarlock"].parse
-    with pytest.raises(typer.TyperException, match="--token needs a value"):
-        parse("--token", "--endpoint=a:1", "get", "k")
     assert parse("put", "k", "v", "--idempotency-key=--create")["idempotency_key"] == "--create"
     assert parse("put", "k", "v", "--idempotency-key", "--other")["idempotency_key"] == "--other"
     assert parse("-e", "a:1", "lock", "n", "x", "--ttl", "--wait", "-e", "b:1")["endpoint"] == ["a:1"]
@@ -196,11 +188,11 @@ def test_an_option_never_takes_another_option_as_its_value() -> None:
     "line",
     [
         "oarlock -e a:1 delete app/ --prefix --yes -e {}:1",
-        "oarlock --endpoints=a:1 list -ke{}:1",
+        "oarlock --endpoint=a:1 list -ke{}:1",
         "oarlock --token a get k --token={}",
         "oarlock --ca-file a get k --ca-file {}",
-        "oarlock -p a:1 member --peers {}:1 list --token-file x",
-        "oarlock -e a:1,c:1 lock n -e c:1 -e {}:1 program",
+        "oarlock -p a:1 member --peer {}:1 list --token-file x",
+        "oarlock -e c:1 -e a:1 lock n -e c:1 -e {}:1 program",
         "raft -n a status --namespace {}",
     ],
 )
@@ -252,7 +244,7 @@ def test_connection_options_work_in_every_spelling_and_position() -> None:
             required = [word for word in one.required if not word.startswith(f"{option.opts[0]}=")]
             expected = one.parse(option.opts[0], "host:1", *required)
             assert "host:1" in str(expected[option.name])
-            for name in spellings[one.path == ("serve",) :]:
+            for name in spellings:
                 for given in ((name, "host:1"), (f"{name}=host:1" if name[1] == "-" else f"{name}host:1",)):
                     for at in range(len(one.path) + 1):
                         assert one.parse_line(*one.path[:at], *given, *one.path[at:], *required) == expected, one
@@ -303,8 +295,8 @@ def test_every_command_that_selects_keys_accepts_the_prefix_flag(name: str) -> N
         ("get k --cacert ca.pem", "use --ca-file$"),
         ("--cacert ca.pem get k", "use --ca-file$"),
         ("get k -w json", "use --output$"),
-        ("get k --unheard-of", "option: --unheard-of$"),
-        ("cluster bootstrap --token-file x --peer a:1 b:1 c:1", "with commas"),
+        ("lease list --unheard-of", "option: --unheard-of$"),
+        ("-e a:1 serve", "No such option: --endpoint$"),
     ],
 )
 def test_a_likely_mistake_names_the_right_command_or_option(line: str, advice: str) -> None:
