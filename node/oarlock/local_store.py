@@ -20,6 +20,7 @@ from typing import Self
 from oarlock.api.server import Listeners, Servers, bind
 from oarlock.api.transport.http1.server import EmbeddedConfig
 from oarlock.client import Client
+from oarlock.client.encoding import lock_path
 from oarlock.client.lease_lifecycle import note_expiry
 from oarlock.client.responses import check_response
 from oarlock.client.with_blocks import LeaseBlock, lease_id
@@ -89,7 +90,7 @@ class LocalStore:
 
         The next waiter then gets the lock. Raises `LookupError` if there is no holder.
         """
-        response = self._client.run(self._client._calls.send_to_lock("GET", "locks", name))
+        response = self._client.run(self._client._calls.send("GET", lock_path("locks", name)))
         if (holder := check_response(response).json()["holder"]) is None:
             raise LookupError(f"no client holds {name!r}; wait until your program has acquired it")
         self.expire_lease(holder["lease"])

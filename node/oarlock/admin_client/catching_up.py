@@ -1,6 +1,6 @@
 """Waits until new members can serve, before they are promoted or another voter is removed.
 
-These checks read each member's own status, so they also work with earlier releases, and can name the cause of a delay.
+These checks read each member's own status, so they can name the cause of a delay.
 See safety rule 13 (unique peer URLs and promotion).
 """
 
@@ -17,11 +17,6 @@ from oarlock.wire.admin_models import State, StatusResponse
 from oarlock.wire.serving import explain_unable_to_serve, is_intact
 
 REMEDY: Final = "Check that member's log and free disk space, or allow more time (the command's --timeout)"
-
-
-def leader_checks_promotion(admin: AdminClient, learner: StatusResponse) -> bool:
-    """Returns whether the leader itself would wait for the learner's state. Raises CallError if there is no leader."""
-    return learner.checks_promotion and admin.leader()[1].checks_promotion
 
 
 def wait_for_catch_up(admin: AdminClient, node_id: str, url: str) -> int:

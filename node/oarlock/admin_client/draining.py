@@ -1,6 +1,6 @@
 """Moves the clients and the leadership away from a member before the member is removed.
 
-Every step is best effort, because a member that is down, damaged or of an older release must still be removable.
+Every step is best effort, because a member that is down, damaged or blocked must still be removable.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ def drained(admin: AdminClient, node_id: str) -> Iterator[None]:
     url = leader_url if leader.node_id == node_id else dict(leader.peer_urls()).get(node_id)
     status = admin.try_status(url, SEARCH_SECONDS) if url is not None else None
     if url is None or status is None or status.node_id != node_id or status.drain is None:
-        yield
+        yield  # A blocked member reports no `drain`.
         return
     try:
         with contextlib.suppress(CallError):
             if leader.node_id == node_id and (target := choose_successor(leader, RECENT_CONTACT_SECONDS)) is not None:
-                body = leader.transfer_request(target, TransferReason.REMOVAL).model_dump(exclude_none=True)
+                body = {"target": target, "reason": TransferReason.REMOVAL.value}
                 admin.post(url, "/admin/transfer", body, TransferResponse, what="the leadership transfer")
         with contextlib.suppress(CallError):
             _request_drain(admin, url, node_id, TTL_SECONDS)

@@ -77,7 +77,7 @@ def health(
         typer.Option(
             "--ready",
             help="Check only that every endpoint is ready, and ignore the rest of the cluster. This needs no token, and"
-            " also works on the metrics port of release 0.6.0 or later.",
+            " also works on the metrics port.",
         ),
     ] = False,
     wait: Annotated[float, typer.Option(min=0.0, help="Repeat the check until it passes, for up to this time.")] = 0.0,

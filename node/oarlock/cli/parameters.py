@@ -48,6 +48,8 @@ class _Parameter:
 
     def process_value(self: Any, ctx: Any, value: Any) -> Any:
         """Converts a value. Typer does that with pydantic, whose import is too slow for the commonest values."""
+        if not self.expose_value and self.callback is None:  # See `leading_option`. The command converts the value.
+            return value
         kind = self.type_descriptor.annotation
         if value is not None and is_duration(self):
             value = _duration(self, str(value))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import cached_property
 from math import inf
 from typing import Any, NamedTuple, Protocol
@@ -15,14 +15,14 @@ from oarlock.client.commands import CommandCall
 from oarlock.client.encoding import (
     key_path,
     lease_path,
-    lock_paths,
+    lock_path,
     query_of,
     quoted_name,
     to_bytes,
     to_json,
 )
 from oarlock.client.endpoints import Endpoints, parse_urls
-from oarlock.client.responses import Item, check_response, error_of, item_in, item_of, result_of, text_in, was_found
+from oarlock.client.responses import Item, check_response, item_in, item_of, result_of, text_in, was_found
 from oarlock.client.retries import (
     QUICK_SECONDS,
     Retrier,
@@ -71,7 +71,7 @@ class LockEntry(NamedTuple):
 class KeyListing(NamedTuple):
     items: list[Item]
     revision: int
-    cluster: str  # empty if the member is too old to report it
+    cluster: str
 
 
 class Calls:
@@ -235,44 +235,24 @@ class Calls:
 
     # -- locks and elections ----------------------------------------------------------------------------------------
 
-    def send_to_lock(
-        self,
-        method: str,
-        kind: str,
-        name: str,
-        content: bytes | Callable[[], bytes] = b"",
-        headers: dict[str, str] | None = None,
-        **options: Any,
-    ) -> Steps[httpx.Response]:
-        """Sends a request about the lock or election `name`. `kind` is "locks" or "elections".
-
-        A member of an older release may respond with `no_such_route`. The request is then repeated with the URL path
-        that older releases support.
-        """
-        *preferred, last = lock_paths(kind, name)
-        for path in preferred:
-            response = yield from self.send(method, path, content, headers, **options)
-            if response.is_success or error_of(response).code != "no_such_route":
-                return response
-        return (yield from self.send(method, last, content, headers, **options))
-
     def leave(self, kind: str, entry: LockEntry, write: WriteIdentity, ttl: float) -> Steps[bool]:
         """Releases a lock, or resigns from an election. `entry` is this client's entry in the queue.
 
         Returns False if the client is no longer the holder.
         """
-        options = {"write": write, "longest": ttl / ATTEMPTS_PER_TTL}
-        response = yield from self.send_to_lock("DELETE", kind, entry.name, b"", _if_token(entry), **options)
+        response = yield from self.send(
+            "DELETE", lock_path(kind, entry.name), b"", _if_token(entry), write=write, longest=ttl / ATTEMPTS_PER_TTL
+        )
         return was_found(response, "stale_fence")
 
     def proclaim(self, entry: LockEntry, value: str) -> Steps[None]:
         content, headers = to_json({"value": value}), _if_token(entry) | JSON
         check_response(
-            (yield from self.send_to_lock("PUT", "elections", entry.name, content, headers, write=WriteIdentity()))
+            (yield from self.send("PUT", lock_path("elections", entry.name), content, headers, write=WriteIdentity()))
         )
 
     def leader(self, name: str) -> Steps[str | None]:
-        response = yield from self.send_to_lock("GET", "elections", name)
+        response = yield from self.send("GET", lock_path("elections", name))
         return text_in(response.json(), "value") if was_found(response, "not_elected") else None
 
     # -- state machines ---------------------------------------------------------------------------------------------

@@ -67,15 +67,12 @@ def quoted_name(name: str) -> str:
     return quote(to_bytes(name), safe="")
 
 
-def lock_paths(kind: str, name: str) -> list[str]:
-    """Returns the URL paths under which a lock or an election can be reached, with the preferred path first.
-
-    The last path in the list works on every member, including members that run an older release.
-    """
-    raw, quoted = to_bytes(name), quoted_name(name)
+def lock_path(kind: str, name: str) -> str:
+    """Returns the URL path of a lock or an election. `kind` is "locks" or "elections"."""
+    raw = to_bytes(name)
     if _UNSAFE_NAME.search(raw):
-        return [f"/v1/{kind}{query_of({'name_b64': to_base64(raw)})}", f"/v1/{kind}/{quoted.replace('.', '%2E')}"]
-    return [f"/v1/{kind}/{quoted}"]
+        return f"/v1/{kind}{query_of({'name_b64': to_base64(raw)})}"
+    return f"/v1/{kind}/{quoted_name(name)}"
 
 
 def lease_path(lease: str) -> str:

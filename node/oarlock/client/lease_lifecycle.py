@@ -21,7 +21,7 @@ from weakref import WeakValueDictionary
 import httpx
 
 from oarlock.client.calls import JSON, Calls, LockEntry
-from oarlock.client.encoding import invalid, to_json
+from oarlock.client.encoding import invalid, lock_path, to_json
 from oarlock.client.responses import check_response, error_of, is_members_error, is_temporary
 from oarlock.client.retries import (
     ATTEMPT_SECONDS,
@@ -46,9 +46,6 @@ MAX_WAIT_SECONDS = 7 * 24 * 3600
 # The smallest `wait_seconds` that a waiting client sends. With 0, the member would treat a retry as a different
 # request under the same idempotency key.
 MIN_WAIT_SECONDS = 0.001
-# How long a request stays open on an older member, which sends no heartbeats. Such a member renews the queue entry only
-# after the request has waited for 3 s.
-OLD_MEMBER_WAIT_SECONDS = 4.0
 # The total request rate of all lock waiters of a client. To stay at this rate, each waiter asks for a longer heartbeat
 # interval as the number of waiters grows, as far as the TTL of its queue entry allows.
 POLLS_PER_SECOND = 25
@@ -238,7 +235,6 @@ class LockLifecycle(LeaseLifecycle):
         self._waits = wait is None or wait > 0
         self._wait_until = float("inf") if wait is None else time.monotonic() + wait
         self._reached_cluster, self._warned = calls.endpoints.confirmed, False
-        self._member_waits: float = HEARTBEAT_SECONDS
 
     @property
     def lock_entry(self) -> LockEntry:
@@ -262,7 +258,6 @@ class LockLifecycle(LeaseLifecycle):
                 self._note_entry(response)
                 if response.status_code != 202:
                     return
-                self._member_waits = HEARTBEAT_SECONDS
                 continue
             error = error_of(response)
             old_key = time.monotonic() - self._acquiring.created_at > KEY_LIFETIME_SECONDS
@@ -284,10 +279,10 @@ class LockLifecycle(LeaseLifecycle):
             headers["oarlock-queue-entry"] = f"{self.token};{self.lease}"
             heartbeat = heartbeat_seconds(len(self._calls.waiters), self._ttl)
         headers["oarlock-heartbeat"] = str(heartbeat)
-        wait = max(0.0, min(max(heartbeat, self._member_waits), self._wait_until - time.monotonic()))
+        wait = max(0.0, min(heartbeat, self._wait_until - time.monotonic()))
         timeout = self._calls.timeout + min(0.0, self._wait_until - time.monotonic())
-        options = {"write": self._acquiring, "wait": wait, "timeout": max(timeout, self._calls.timeout / 10)}
-        return self._calls.send_to_lock("POST", self._kind, self._name, self._body, headers, **options)
+        timeout, path = max(timeout, self._calls.timeout / 10), lock_path(self._kind, self._name)
+        return self._calls.send("POST", path, self._body, headers, write=self._acquiring, wait=wait, timeout=timeout)
 
     def _body(self) -> bytes:
         remaining = min(MAX_WAIT_SECONDS, max(MIN_WAIT_SECONDS, self._wait_until - time.monotonic()))
@@ -305,13 +300,6 @@ class LockLifecycle(LeaseLifecycle):
         remaining = self._wait_until - time.monotonic()
         if not is_temporary(error) or remaining <= 0:
             raise error
-        if (
-            not is_members_error(error)
-            and error.outcome == "unknown"
-            and (yield from self._cluster_responds(remaining))
-        ):
-            self._reached_cluster, self._member_waits = True, OLD_MEMBER_WAIT_SECONDS
-            return
         self._reached_cluster = self._reached_cluster or is_members_error(error)
         if not self._reached_cluster:
             raise error
@@ -319,19 +307,6 @@ class LockLifecycle(LeaseLifecycle):
             log.warning("Still waiting for %r, but the cluster is unavailable: %s", self._name, error)
         self._warned = True
         yield PauseStep(min(remaining, LAST_PAUSE_SECONDS))
-
-    def _cluster_responds(self, seconds: float) -> Steps[bool]:
-        """Sends a GET request for the lock, and returns True if any member responds.
-
-        A member of an older release sends no heartbeats while a lock request waits. A timeout of the lock request
-        therefore does not prove that the cluster is unavailable, and this GET request settles the question.
-        """
-        try:
-            timeout = min(seconds, ATTEMPT_SECONDS, self._calls.timeout / 3)
-            yield from self._calls.send_to_lock("GET", self._kind, self._name, timeout=timeout)
-        except Error:
-            return False
-        return True
 
     def _find_lease(self) -> Steps[None]:
         """Finds out the lease ID after the response to a lock request was lost.

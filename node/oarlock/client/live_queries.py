@@ -19,6 +19,8 @@ from oarlock.client.typed_calls import Method, encode_call
 from oarlock.client.watches import HEADERS, StreamState, log
 from oarlock.errors import Error, Rejected
 
+LONGEST_QUIET_SECONDS = 25.0  # The wait for a first result doubles after each timeout, up to this limit.
+
 
 class LiveQueryState(StreamState[Any]):
     """Tracks one `watch_query` call across its connections.
@@ -35,14 +37,6 @@ class LiveQueryState(StreamState[Any]):
         seconds = self._choose_endpoint()
         headers = {**HEADERS, **self._call.headers}
         return AttemptStep("POST", self._url + self._call.path, headers, self._call.body, seconds)
-
-    def opened(self, response: httpx.Response) -> None:
-        super().opened(response)
-        if not response.headers.get("content-type", "").startswith(HEADERS["accept"]):
-            reason = (
-                "the member returned a single result, because it does not support live queries; upgrade Oarlock on it"
-            )
-            raise Error(reason, code="no_streams", status=501, retryable=True)
 
     def _cluster_replaced(self, evidence: str) -> None:
         log.warning(
@@ -77,5 +71,5 @@ class LiveQueryState(StreamState[Any]):
         if isinstance(cause, Error) and cause.status == 409 and cause.outcome == "not_applied":
             raise Rejected(cause.message, code=cause.code) from None
         if isinstance(cause, httpx.ReadTimeout) and not self._lines:  # The first evaluation may take a long time.
-            self._wait_longer()
+            self._idle_seconds = min(2 * self._idle_seconds, LONGEST_QUIET_SECONDS)
         super().ended(cause)

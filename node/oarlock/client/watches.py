@@ -46,13 +46,7 @@ T = TypeVar("T")
 
 log = logging.getLogger("oarlock.client")
 
-QUIET_SECONDS = 3.0 * HEARTBEAT_SECONDS
-LONGEST_QUIET_SECONDS = 25.0
-"""The upper limit for how long a watch waits on a silent stream before it reconnects.
-
-Members of older releases send a progress message only every ten seconds, so the first timeout (QUIET_SECONDS) is too
-short for them. The watch therefore doubles the timeout whenever it expires, up to this limit.
-"""
+QUIET_SECONDS = 3.0 * HEARTBEAT_SECONDS  # After this time without data, a stream reconnects.
 HEADERS = {"accept": "application/x-ndjson", "oarlock-heartbeat": str(HEARTBEAT_SECONDS)}
 
 
@@ -70,7 +64,7 @@ class StreamState(ABC, Generic[T]):
     def __init__(self, calls: Calls) -> None:
         self._calls = calls
         self._cluster = ""
-        self._url, self._partial, self._lines, self._has_heartbeat = "", bytearray(), 0, False
+        self._url, self._partial, self._lines = "", bytearray(), 0
         self._idle_seconds, self._pause = QUIET_SECONDS, 0.0
         self._errors: dict[str, Error] = {}  # the latest error of each endpoint since the last message
         self._failing_since: float | None = time.monotonic()
@@ -128,7 +122,6 @@ class StreamState(ABC, Generic[T]):
         if not is_from_member(check_response(response)):
             raise foreign_response(response)
         self._calls.endpoints.responded(self._url, response.headers)
-        self._has_heartbeat = "oarlock-heartbeat" in response.headers
         cluster = response.headers.get("oarlock-cluster", "")
         if cluster and self._cluster and cluster != self._cluster:
             self._cluster_replaced(f"its ID changed from {self._cluster} to {cluster}")
@@ -159,8 +152,7 @@ class StreamState(ABC, Generic[T]):
     def _record_recovery(self) -> None:
         self._errors.clear()
         self._failing_since, self._pause, self._warned = None, FIRST_PAUSE_SECONDS, False
-        if self._has_heartbeat:
-            self._idle_seconds = QUIET_SECONDS
+        self._idle_seconds = QUIET_SECONDS
 
     # -- after a connection -----------------------------------------------------------------------------------------
 
@@ -172,8 +164,6 @@ class StreamState(ABC, Generic[T]):
         if isinstance(cause, Reconnect):
             return
         timed_out = isinstance(cause, httpx.TimeoutException)
-        if timed_out and self._lines:
-            self._wait_longer()
         if not isinstance(cause, Error):
             closed = httpx.RemoteProtocolError("the stream was closed")
             cause = unreachable(self._url, cause if isinstance(cause, httpx.HTTPError) else closed)
@@ -183,9 +173,6 @@ class StreamState(ABC, Generic[T]):
         if self._url:
             self._calls.endpoints.failed(self._url, timed_out=timed_out)
         self._record_failure(cause)
-
-    def _wait_longer(self) -> None:
-        self._idle_seconds = min(2 * self._idle_seconds, LONGEST_QUIET_SECONDS)
 
     def _record_failure(self, error: Error) -> None:
         self._errors.pop(self._url, None)
@@ -268,7 +255,7 @@ class WatchState(StreamState[Change]):
 
         Returns a delete event for each key that is gone, and a put event for each key that is new or modified.
         """
-        if listing.cluster != self._cluster and listing.cluster and self._cluster:
+        if listing.cluster != self._cluster and self._cluster:
             self._forget_revisions()
         assert self._known is not None
         items = [item for item in listing.items if self._is_prefix or to_bytes(item.key) == to_bytes(self._key)]

@@ -13,11 +13,8 @@ from typing import Final, Self
 from msgspec.structs import replace
 
 from oarlock.cluster.versions import (
-    LARGE_REQUESTS_SINCE,
     PAGED_RECORDS_SINCE,
-    RANGES_SINCE,
     TTL_KEYS_SINCE,
-    USERS_SINCE,
 )
 from oarlock.etcd_snapshot.decoding import Change
 from oarlock.etcd_snapshot.users import Accounts
@@ -26,7 +23,6 @@ from oarlock.kv.encoding import (
     DIGEST_BYTES,
     DIGEST_MODULUS,
     LEASED,
-    MAX_VALUE_BYTES,
     META,
     REVISION_BYTES,
     TOMBSTONE,
@@ -55,13 +51,13 @@ from oarlock.machine.tree_handles import with_own_trees
 BATCH_VERSIONS: Final = 4096
 BATCH_BYTES: Final = 16 << 20
 
-_POSITION: Final = StatePosition(index=1, term=1, cluster_version=RANGES_SINCE)
+_POSITION: Final = StatePosition(index=1, term=1, cluster_version=PAGED_RECORDS_SINCE)
 """The log position and cluster version of the imported state.
 
 The import writes no log, but the state is marked as having applied the entry at index 1.
 
-The cluster version is the first that supports etcd's API. An older member does not know that version, and rejects the
-state. A state with users, roles, TTL keys or values above 1.5 MiB gets the first version that supports them.
+The cluster version is the lowest that serves requests, so that a held cluster can start from the state. A state with
+TTL keys gets the first version that supports them.
 """
 
 
@@ -74,7 +70,6 @@ class ImportedStore:
         self._batch_bytes = 0
         self._digest = 0
         self._orphaned = 0
-        self._has_large_value = False
 
     def __enter__(self) -> Self:
         return self
@@ -84,7 +79,6 @@ class ImportedStore:
 
     def add(self, change: Change) -> None:
         self._batch.append(change)
-        self._has_large_value |= len(change.value) > MAX_VALUE_BYTES
         self._batch_bytes += len(change.value)
         if len(self._batch) >= BATCH_VERSIONS or self._batch_bytes >= BATCH_BYTES:
             self._flush()
@@ -106,15 +100,10 @@ class ImportedStore:
         `on_progress` receives the number of key versions that have been processed so far, and their total number.
         """
         self._flush()
-        version = _POSITION.cluster_version
-        if ttl_keys:
-            version = TTL_KEYS_SINCE
-        elif accounts.users or accounts.roles or self._has_large_value:
-            version = max(USERS_SINCE, LARGE_REQUESTS_SINCE)
+        version = TTL_KEYS_SINCE if ttl_keys else _POSITION.cluster_version
         with self._environment.write_offline() as (own, trees):
-            if version >= PAGED_RECORDS_SINCE:
-                activate_checksums(with_own_trees(trees))
-                state_records.activate_checksums(trees.txn, own.state)
+            activate_checksums(with_own_trees(trees))
+            state_records.activate_checksums(trees.txn, own.state)
             table = LeaseTable(trees)
             for lease, ttl_ms in leases.items():
                 table.grant(lease, ttl_ms, single_key=lease in ttl_keys, is_ttl_key=lease in ttl_keys)

@@ -145,16 +145,11 @@ def recover(
     This step is irreversible, so call it only after `decide_recovery` has allowed it. If the response to
     `/admin/recover` is lost, the chosen member's status shows whether the recovery succeeded.
 
-    `jump` holds the user's options, and `known_revision` is the highest revision that the caller has observed. A member
-    of release 0.3.0 or earlier accepts neither, but its fixed jump exceeds every revision of its own cluster.
+    `jump` holds the user's options, and `known_revision` is the highest revision that the caller has observed.
     """
     survivor = results.decide(()).survivor
     assert survivor is not None, "the recovery decision must have chosen a survivor"
-    if survivor.revision_options:
-        jump = jump._replace(minimum=max(jump.minimum, known_revision))
-    elif jump != DEFAULT_JUMP:
-        why = "its release supports no revision bump or minimum revision; upgrade the member, or omit these options"
-        return AdminFailure("too_old", why)
+    jump = jump._replace(minimum=max(jump.minimum, known_revision))
     body = FreezeRequest(request_id=request_id, cluster_id=cluster_id, survivor=survivor.node_id)
     for url in results.frozen:
         reply = yield AdminCall(url, "/admin/freeze", body, FrozenResponse)

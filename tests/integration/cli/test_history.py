@@ -112,29 +112,23 @@ def test_only_an_administrator_sees_the_names_of_other_tokens(tmp_path: Path) ->
 
 
 @pytest.mark.long
-def test_changes_are_unknown_until_the_upgrade_is_final(tmp_path: Path) -> None:
-    """Rule 34 (mixed versions). While the version is held, the member can return to release 0.3.0."""
+def test_changes_that_release_0_3_has_stored_have_no_caller(tmp_path: Path) -> None:
     with support.running(tmp_path, 1) as (member,):
         shell = Shell(support.Shell(tmp_path, [member]).environment)
 
-        def restart(python: list[str], *options: str) -> None:
+        def restart(python: list[str]) -> None:
             member.stop()
-            member.python, member.options = python, list(options)
+            member.python = python
             member.start()
             support.wait_for_startup(member)
 
-        def put_and_check(callers: list[str], note: str) -> None:
-            wait_until(lambda: shell.run("list").returncode == 0, "the member does not serve reads")
-            shell.output("put", "k", "v")
-            rows, notes = history(shell, "k")
-            assert [row[2] for row in rows] == callers
-            assert note in notes
-
-        restart([sys.executable], "--hold-cluster-version")
-        shell.output("cluster", "bootstrap")
-        put_and_check(["(unknown)"], "the cluster version is not held")
+        member.stop()
+        member.wipe()
         restart(releases.python(releases.V0_3_0, tmp_path / "release"))
-        put_and_check(["(unknown)"] * 2, "runs Oarlock 0.3.0")
+        shell.output("cluster", "bootstrap")
+        shell.output("put", "k", "v")
         restart([sys.executable])
         wait_until(lambda: b'"recording":true' in shell.run("history", "k", "--json").stdout, "no upgrade")
-        put_and_check(["(anonymous)", "(unknown)", "(unknown)"], "before an upgrade")
+        shell.output("put", "k", "v")
+        rows, notes = history(shell, "k")
+        assert ([row[2] for row in rows], "before an upgrade" in notes) == (["(anonymous)", "(unknown)"], True)

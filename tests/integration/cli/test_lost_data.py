@@ -59,7 +59,7 @@ def test_every_message_after_a_lost_disk_leads_to_the_replacement(tmp_path: Path
         assert advice in alone("top", "--once")
         assert [advice in line["why"] for line in lost.log_lines() if line["event"] == "member_data_lost"] == [True]
         overview = shell("top", "--once")
-        assert ("as seen by m2" in overview, advice in overview or peers == "released") == (True, True), overview
+        assert ("as seen by m2" in overview, advice in overview) == (True, True), overview
 
         shell("put", "key", "value")  # The others have a leader again.
         for command in (
@@ -73,10 +73,7 @@ def test_every_message_after_a_lost_disk_leads_to_the_replacement(tmp_path: Path
         code, mistake = shell.fails("member", "replace", healthy_id, lost.peer_url)
         assert (code, f"is the peer URL of {lost_id}" in mistake) == (FAILED, True), mistake
         assert "learner" not in shell("member", "list")
-        assert (
-            "`oarlock member remove`" in shell.fails("member", "reset", healthy_id, others[0].peer_url)[1]
-            or peers == "released"
-        )
+        assert "`oarlock member remove`" in shell.fails("member", "reset", healthy_id, others[0].peer_url)[1]
 
         alone(*shlex.split(re.search("`oarlock (member replace .*?)`", error)[1]))
         assert (alone("get", "key"), len(shell.voters())) == ("value", 3)
@@ -129,16 +126,6 @@ async def test_evidence_that_arrives_during_a_restore_does_not_fail_it(
         body = {"request_id": "r", "cluster_id": "c", "restore": {"digest": digest}}
         response = await member.peer.post("/admin/bootstrap", json=body)
         assert response.status_code == 200, response.text
-
-
-@pytest.mark.long
-def test_override_is_not_sent_to_a_release_that_would_reject_it(tmp_path: Path) -> None:
-    with running(tmp_path, 1) as (member,):
-        member.kill()
-        member.python = releases.python(releases.V0_4_0, tmp_path / "release")
-        member.start()
-        wait_for_startup(member)
-        Shell(tmp_path, [member])(*bootstrap(member), "--force-empty")
 
 
 def test_commands_prefer_an_endpoint_with_a_cluster_and_warn_of_two_clusters(tmp_path: Path) -> None:

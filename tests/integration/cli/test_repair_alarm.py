@@ -12,7 +12,7 @@ from tests.integration.cli import support
 from tests.support.archives import archiving
 from tests.support.disk.page_damage import hide_key
 from tests.support.process_cluster import MemberProcess
-from tests.support.releases import V0_4_0, python
+from tests.support.releases import V0_7_0, python
 from tests.support.waiting import wait_until
 
 from oarlock.client import Client
@@ -61,10 +61,14 @@ def test_damaged_page_makes_the_clients_of_open_watches_read_again(tmp_path: Pat
 @pytest.mark.long
 def test_archive_and_the_previous_release_follow_the_jump_and_a_command_clears_the_alarm(tmp_path: Path) -> None:
     with support.running(tmp_path, 2) as (member, learner), httpx.Client(trust_env=False, timeout=60) as http:
-        shell, old, archive = support.Shell(tmp_path, [member]), python(V0_4_0, tmp_path / "old"), tmp_path / "archive"
+        shell, old, archive = support.Shell(tmp_path, [member]), python(V0_7_0, tmp_path / "old"), tmp_path / "archive"
         learner.kill()
         learner.python = old
         learner.start()
+        member.kill()
+        member.options = ["--hold-cluster-version"]
+        member.start()
+        support.wait_for_startup(member)
         shell("cluster", "bootstrap")
         support.wait_for_startup(learner)
         shell("member", "add", learner.peer_url, "--learner")

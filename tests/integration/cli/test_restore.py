@@ -8,7 +8,6 @@ import pathlib
 import httpx
 import pytest
 from tests.integration.cli.support import Shell, running, wait_for_startup
-from tests.support import releases
 from tests.support.backup_files import damaged_backup, intact_backup
 from tests.support.process_cluster import MemberProcess
 from tests.unit.cli.support import run
@@ -102,9 +101,3 @@ def test_revision_options_are_applied_or_rejected_but_never_ignored(tmp_path: pa
         assert "too large" in shell.fails(*restore, "--min-revision", str(2**53 - 1))[1]
         assert [revision("--bump-revision", "70", "--min-revision", "5000") for _ in range(2)] == [5070, 5070]
         assert "another request" in shell.fails(*restore, "--bump-revision", "71")[1]
-
-        members[0].python = releases.python(releases.V0_3_0, tmp_path / "release")
-        restart_empty(members)
-        for option in ("--bump-revision", "--min-revision"):
-            assert "upgrade that member" in shell.fails(*restore, option, str(8 * 10**15))[1]
-        assert revision("--min-revision", "5000") > 10**15

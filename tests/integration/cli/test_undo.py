@@ -20,9 +20,7 @@ import pytest
 from tests.integration.cli import support
 from tests.integration.cli.support import AWKWARD, bytes_in
 from tests.integration.support.commands import Shell, running
-from tests.support import releases
 from tests.support.archives import archiving
-from tests.support.process_cluster import MemberProcess
 from tests.support.waiting import wait_until
 
 from oarlock.base.times import format_time
@@ -174,37 +172,17 @@ def test_an_encrypted_archive_has_the_compacted_history(store: Store, tmp_path: 
 
 
 @pytest.mark.long
-def test_another_cluster_needs_an_option_and_a_held_version_permits_only_a_diff(store: Store, tmp_path: Path) -> None:
+def test_another_cluster_needs_an_option(store: Store, tmp_path: Path) -> None:
     store.write({b"k": b"v"})
     store.shell.having(OARLOCK_PEERS="").output("snapshot", "save", tmp_path / "backup")
     with support.running(tmp_path, 1) as (member,):
-        member.kill()
-        member.options = ["--hold-cluster-version"]
-        member.start()
-        support.wait_for_startup(member)
         other = store.shell.having(**support.Shell(tmp_path, [member]).environment)
         other.output("cluster", "bootstrap")
         arguments = ("k", "--from", tmp_path / "backup")
         assert json.loads(other.run("undo", *arguments, "--yes", "--json").stderr)["code"] == "other_cluster"
         assert other.output("diff", *arguments, "--other-cluster") == b"create  k\n"
-        assert b"needs cluster version 5" in other.run("undo", *arguments, "--other-cluster", "--yes").stderr
-
-
-@pytest.mark.long
-def test_a_member_of_an_earlier_release_is_not_reported_as_the_wrong_port(store: Store, tmp_path: Path) -> None:
-    (tmp_path / "token").write_text("secret\n")
-    member = MemberProcess(
-        "m1", tmp_path, tmp_path / "token", python=releases.python(releases.V0_3_0, tmp_path / "old")
-    )
-    member.start()
-    try:
-        support.wait_for_startup(member)
-        old = store.shell.having(**support.Shell(tmp_path, [member]).environment)
-        old.output("cluster", "bootstrap")
-        old.output("put", "k", "v")
-        assert b"upgrade every member to 0.4.0" in old.run("undo", "k", "--revision", "0", "--yes").stderr
-    finally:
-        member.kill()
+        other.output("undo", *arguments, "--other-cluster", "--yes")
+        assert other.output("get", "k") == b"v"
 
 
 def test_times_and_deletions_are_found_beyond_the_first_page(store: Store) -> None:

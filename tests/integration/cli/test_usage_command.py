@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from pathlib import Path
 
 import pytest
 from tests.integration.support.commands import Shell, running
-from tests.support import releases
-from tests.support.process_cluster import cluster
-
-from oarlock.cli.output import FAILED
 
 
 @pytest.mark.long
@@ -30,16 +25,3 @@ def test_cluster_and_backup_agree_and_a_token_sees_only_its_prefix(tmp_path: Pat
         assert b"Name a prefix that this token may read: /a/" in tenant.run("usage").stderr
         shown = tenant.output("usage", "/a/")
         assert (b"/a/pods/" in shown, b"secret" in shown) == (True, False)
-
-
-@pytest.mark.long
-async def test_member_of_release_0_3_is_measured_through_a_backup(tmp_path: Path) -> None:
-    def check(shell: Shell) -> None:
-        shell.output("put", "a", "x" * 9000)
-        result = shell.run("usage")
-        assert (result.returncode, b"runs a release without the usage API" in result.stderr) == (FAILED, True)
-        backup = shell.output("snapshot", "save", "-")
-        assert json.loads(shell.output("usage", "--json", "--from", "-", stdin=backup))["live_bytes"] == 9001
-
-    async with cluster(tmp_path, "a", python=releases.python(releases.V0_3_0, tmp_path / "old")) as members:
-        await asyncio.to_thread(check, Shell.of(members))

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from tests.integration.support.shared_cluster import eventually, frozen, shared_cluster
 from tests.support.process_cluster import free_ports
-from tests.support.releases import V0_2_0, V0_7_0, python
+from tests.support.releases import V0_7_0, python
 
 from oarlock.client import AsyncClient, Client, Compacted, Error, Held
 
@@ -191,8 +191,8 @@ def test_waiters_and_watches_outlast_an_outage_and_log_it(tmp_path, pool, caplog
 
 
 @pytest.mark.long
-def test_the_client_waits_and_watches_on_a_released_member_without_heartbeats(tmp_path, pool):
-    with shared_cluster(tmp_path, "m1", python=python(V0_2_0, tmp_path / "released")) as one, Client(one.urls) as store:
+def test_the_client_waits_and_watches_on_a_member_of_the_previous_release(tmp_path, pool):
+    with shared_cluster(tmp_path, "m1", python=python(V0_7_0, tmp_path / "released")) as one, Client(one.urls) as store:
         changes = store.watch("key", since=store.put("key", "before"))
         next(changes)
         change = pool.submit(next, changes)
@@ -201,12 +201,12 @@ def test_the_client_waits_and_watches_on_a_released_member_without_heartbeats(tm
             eventually(lambda: len(one.entries("a%2Fb")) == 2)
             queued = one.entries("a%2Fb")
             with pytest.raises(Held):
-                store.lock("a/b", wait=16).__enter__()
+                store.lock("a/b", wait=3).__enter__()
             assert one.entries("a%2Fb") == queued
         store.put("key", "after")
         assert (waiter.result(30), change.result(30).text) == (queued[1]["token"], "after")
         replace_cluster(one)
-        with pytest.raises(Compacted, match="went back"):
+        with pytest.raises(Compacted, match="was replaced"):
             next(changes)
 
 

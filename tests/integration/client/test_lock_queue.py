@@ -1,4 +1,4 @@
-"""A waiter with a short TTL keeps its place in a lock's queue when members hang or restart, also beside 0.6.0."""
+"""A waiter with a short TTL keeps its place in a lock's queue when members hang or restart, also beside 0.7.0."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ async def test_many_waiters_of_one_client_keep_their_places_when_their_follower_
 @pytest.mark.slow
 async def test_waiter_keeps_its_place_while_members_of_two_releases_restart(tmp_path: Path) -> None:
     async with cluster(tmp_path, "new", "other", options=["--hold-cluster-version"]) as running:
-        running.python = releases.python(releases.V0_6_0, tmp_path / "release")
+        running.python = releases.python(releases.V0_7_0, tmp_path / "release")
         running.add("old")
         await running.answering("old")
         await running.reconfigure("new", "other", "old")

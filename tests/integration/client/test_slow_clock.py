@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 import time
 
-import pytest
-from tests.support import releases
 from tests.support.process_cluster import cluster
 
 from oarlock.cli.command_client import CommandClient
 from oarlock.client import AsyncClient, Client, retries, uuid7
 
 
-@pytest.mark.parametrize("release", ["", pytest.param(releases.V0_5_0, marks=pytest.mark.long)])
-async def test_clients_correct_their_own_keys_but_not_the_users(tmp_path, monkeypatch, release):
+async def test_clients_correct_their_own_keys_but_not_the_users(tmp_path, monkeypatch):
     def write(url):
         with Client(url, timeout=120) as client:
             client.put("key", "sync")
@@ -23,8 +19,7 @@ async def test_clients_correct_their_own_keys_but_not_the_users(tmp_path, monkey
             response = command_line.write("PUT", "/v1/kv/key", b"user", headers={"idempotency-key": uuid7()})
             assert response.json()["code"] == "idempotency_expired"
 
-    python = releases.python(release, tmp_path / "release") if release else [sys.executable]
-    async with cluster(tmp_path, "m1", python=python) as members:
+    async with cluster(tmp_path, "m1") as members:
         url, true_ns = members.members["m1"].client_url, time.time_ns
         monkeypatch.setattr(time, "time_ns", lambda: true_ns() - 360 * 10**9)
         for name in ("PROMPT_SECONDS", "ATTEMPT_SECONDS"):  # The result must not depend on the host's load.

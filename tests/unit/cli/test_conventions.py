@@ -125,7 +125,10 @@ def test_no_flag_is_silently_followed_by_a_boolean(word: str, capsys: pytest.Cap
                 with pytest.raises(typer.TyperException) as raised:
                     one.parse(*line)
                 message = raised.value.message + capsys.readouterr().err
-                assert re.search(f"{flag} takes no value|unexpected extra argument|not a valid name", message), (one, line)
+                assert re.search(f"{flag} takes no value|extra argument|'{word}'", message), (
+                    one,
+                    line,
+                )
 
 
 @pytest.mark.parametrize("word", ["false", "no", "0"])

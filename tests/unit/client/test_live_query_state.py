@@ -45,8 +45,3 @@ def test_different_cluster_is_followed_with_a_warning(state: LiveQueryState, cap
     connect(state, "c2")
     assert list(state.take(b'{"result":0,"revision":1}\n')) == [0]
     assert "from c1 to c2" in caplog.text
-
-
-def test_member_without_live_queries_is_reported(state: LiveQueryState) -> None:
-    with pytest.raises(Error, match="does not support live queries"):
-        connect(state, media_type="application/json")

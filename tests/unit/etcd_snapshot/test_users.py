@@ -43,7 +43,7 @@ def test_an_import_never_grants_more_than_etcd_did(tmp_path: Path) -> None:
     assert not users.is_enabled_in_export(report.access)
     plain = imported(tmp_path, with_users=False, **buckets)
     assert (plain.position.cluster_version, plain.access.on, plain.access.tokens, plain.access.roles) == (
-        4,
+        5,
         True,
         {},
         {},

@@ -112,7 +112,7 @@ class PeerPoller:
         try:
             samples = SamplesResponse.model_validate_json(await _get(self._node, address, "/admin/samples")).samples
         except (PeerUnreachable, ValidationError):
-            return  # Releases up to 0.4.0 do not have this route.
+            return  # A later poll tries again.
         self._on_samples(samples)
 
 

@@ -114,9 +114,7 @@ def _rejection(url: str, response: httpx.Response) -> CallError:
     code = problem_of(response)["code"]
     if code == "unauthorized":
         return CallError(f"{url} rejected the token: use the cluster token that this member was started with")
-    if code in ("no_such_route", "unauthenticated"):
-        return CallError(
-            f"{url} does not serve the log: give the peer URL (port 2380 by default) of a member that supports archives"
-        )
+    if code == "unauthenticated":  # A client port rejects the cluster token before it looks for the route.
+        return CallError(f"{url} does not serve the log: give the peer URL (port 2380 by default) of a member")
     check_port(url, response, admin=True)
     return call_error(response, write=False, url=url)

@@ -11,7 +11,7 @@ import hashlib
 import os
 import stat
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
@@ -46,19 +46,19 @@ class BackupFile(NamedTuple):
 
 @contextlib.contextmanager
 def open_backup(
-    name: str, prefix: str = "", *, with_users: bool = False, receiver_verifies: Callable[[], bool] = lambda: False
+    name: str, prefix: str = "", *, with_users: bool = False, receiver_verifies: bool = False
 ) -> Iterator[BackupFile]:
     """Verifies the whole backup at `name` (`-` for stdin) and yields it. Raises CommandError.
 
     The yielded path is valid until the block exits. `with_users` also converts the users of an etcd snapshot.
 
-    `receiver_verifies` is called for a large file. It returns True if the file only goes to a member that checks its
-    digest and all its records. The state machine's records are then not read here.
+    `receiver_verifies` means that the file only goes to a member, which checks its digest and all its records. The
+    state machine's records in a large file are then not read here.
     """
     try:
         with as_file(name) as source, _as_backup(name, source, prefix, with_users=with_users) as (path, etcd):
             # Inspect before hashing, because the first page is enough to reject a file that is not a backup.
-            only_pages = path.stat().st_size > LARGE_BYTES and receiver_verifies()
+            only_pages = path.stat().st_size > LARGE_BYTES and receiver_verifies
             report = verify_backup(name, path, prefix, only_pages=only_pages)
             with path.open("rb") as file:
                 digest = hashlib.file_digest(file, "sha256").hexdigest()

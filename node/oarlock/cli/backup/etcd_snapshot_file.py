@@ -16,7 +16,6 @@ from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
 from oarlock.etcd_snapshot.errors import BeyondLimits, UnusableSnapshot, UnusableUsers
 from oarlock.etcd_snapshot.import_warnings import import_warnings
 from oarlock.etcd_snapshot.importer import ImportSummary, import_snapshot
-from oarlock.etcd_snapshot.token_commands import token_commands
 from oarlock.etcd_snapshot.users import read_accounts
 from oarlock.machine.errors import StateOutOfSpace
 
@@ -29,7 +28,6 @@ class EtcdSource(NamedTuple):
     summary: ImportSummary
     users: int
     roles: int
-    token_commands: list[str]
 
 
 @contextlib.contextmanager
@@ -63,7 +61,7 @@ def _convert(name: str, path: Path, backup: Path, prefix: str, *, with_users: bo
             except UnusableUsers as e:
                 print_note(f"warning: {e}")
             users, roles = (sum(1 for _ in reader.keys(name)) for name in (layout.USERS_BUCKET, layout.ROLES_BUCKET))
-            return EtcdSource(summary, users, roles, token_commands(reader))
+            return EtcdSource(summary, users, roles)
     except UnusableSnapshot as e:
         for line in e.listed if isinstance(e, BeyondLimits) else ():
             print_note(line)

@@ -163,8 +163,6 @@ def inspect(
         facts = {"format": "etcd", **facts, **summary._asdict(), "etcd_version": summary.etcd_version or None}
         facts |= {"users": backup.etcd.users, "roles": backup.etcd.roles}
     if output is Output.JSON:
-        if backup.etcd is not None:
-            facts["token_commands"] = backup.etcd.token_commands if report.access.on else []
         print_result(json.dumps(facts, indent=2))
         return
     rows = []
@@ -271,7 +269,7 @@ def _download_timeout(client: httpx.Client, status_url: str) -> httpx.Timeout:
     """Returns a timeout that lets the member copy its state before the first byte. Raises httpx.HTTPError."""
     try:
         state_bytes = int(client.get(status_url).json()["state_bytes"])
-    except (ValueError, LookupError, TypeError):  # The member is older, or the download will report the error.
+    except (ValueError, LookupError, TypeError):  # The download will report the error.
         state_bytes = 0
     return httpx.Timeout(copy_seconds(state_bytes), connect=client.timeout.connect)
 

@@ -258,7 +258,7 @@ def list_tokens(
     rows = [("NAME", "READ", "WRITE", "LOCK", "CALL", "ADMIN", "EXPIRES", "ROLES")]
     for info in TokensResponse.model_validate_json(response.content).tokens:
         read, write, lock, call = map(words, (info.read, info.write, info.lock, info.call))
-        kind = " (user)" if info.user else "" if info.sha256 else " (certificate)"  # Older members omit `certificate`.
+        kind = " (user)" if info.user else " (certificate)" if info.certificate else ""
         admin, expires = "yes" if info.admin else "", info.expires_at or "never"
         rows.append((words([info.name]) + kind, read, write, lock, call, admin, expires, words(info.roles)))
     has_roles = any(row[-1] for row in rows[1:])

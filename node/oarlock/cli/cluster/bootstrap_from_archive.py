@@ -10,7 +10,6 @@ import hashlib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -100,8 +99,7 @@ def _bootstrap(
             print_note(f"replaying the timeline {segment.timeline}")
             extracted, owner = extract(reader, plan.target, plan.timeline, file), reader.text(OWNER)
         print_note(f"restoring revision {extracted.revision}: the state at {extracted.time}")
-        verifies = partial(bootstrap_from_backup.verifies_like_this_command, admin, url)
-        with open_backup(str(file), options.prefix, receiver_verifies=verifies) as backup:
+        with open_backup(str(file), options.prefix, receiver_verifies=True) as backup:
             plan.restore = bootstrap_from_backup.upload(admin, url, backup, options)
             plan.advice = [*bootstrap_from_backup.advise(backup, options), _advise_on_archiver(owner)]
             _save(path, plan)

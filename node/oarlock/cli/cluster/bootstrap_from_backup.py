@@ -17,7 +17,7 @@ from oarlock.cli.backup.revision_options import revision_notes
 from oarlock.cli.output import UNKNOWN, CommandError, print_note
 from oarlock.cli.safe_text import plural
 from oarlock.client.diagnostics import call_error, check_port, connect_failed, no_response, problem_of
-from oarlock.cluster.revision_jump import DEFAULT_JUMP, EXTRACTED_NEEDS_JUMP, RevisionJump, legacy_first_revision
+from oarlock.cluster.revision_jump import EXTRACTED_NEEDS_JUMP, RevisionJump
 from oarlock.errors import CallError
 from oarlock.wire.admin_models import BootstrapResponse, RestoreModel, State, StatusResponse
 
@@ -35,15 +35,6 @@ class RestoreOptions(NamedTuple):
     jump: RevisionJump
 
 
-def verifies_like_this_command(admin: AdminClient, url: str) -> bool:
-    """Returns True if the member checks every record of a backup, and compares the restored state with the backup.
-
-    Members do that from release 0.4.0 on, which also introduced the revision options.
-    """
-    status = admin.try_status(url)
-    return status is not None and status.revision_options
-
-
 def upload(admin: AdminClient, url: str, backup: BackupFile, options: RestoreOptions) -> dict[str, Any]:
     """Uploads the backup, and returns the field `restore` of the bootstrap request. Raises CallError."""
     report, prefix = backup.report, options.prefix
@@ -51,13 +42,12 @@ def upload(admin: AdminClient, url: str, backup: BackupFile, options: RestoreOpt
         selection = f" with the prefix {prefix!r}" if prefix else ""
         print_note(f"verified the backup: {plural(report.content.keys, 'key')}{selection}")
     if report.archived_revision is not None:
-        if options.keep_revision:  # A member of release 0.3.0 does not check this.
+        if options.keep_revision:  # The member would reject this only after the upload.
             raise CommandError(EXTRACTED_NEEDS_JUMP, reason="bad_backup")
         if options.keep_tokens:
             print_note("warning: --keep-tokens also revives the tokens that were revoked after the restored point")
     if options.keep_tokens and backup.etcd is not None and not (backup.etcd.users or backup.etcd.roles):
         print_note("warning: --keep-tokens has no effect, because this snapshot contains no users or roles")
-    sent = _supported_jump(admin, url, options.jump, report.head.revision)
     if backup.size > LARGE_BYTES:
         print_note(f"sending {backup.size} bytes to {url}, which verifies them")
     _send(admin, url, backup)
@@ -66,10 +56,10 @@ def upload(admin: AdminClient, url: str, backup: BackupFile, options: RestoreOpt
         prefix=prefix,
         keep_tokens=options.keep_tokens,
         keep_revision=options.keep_revision,
-        bump_revision=sent.bump or None,
-        min_revision=sent.minimum or None,
+        bump_revision=options.jump.bump or None,
+        min_revision=options.jump.minimum or None,
     )
-    return model.model_dump(exclude_defaults=True)  # Earlier releases reject the fields that they do not know.
+    return model.model_dump(exclude_defaults=True)
 
 
 def request(admin: AdminClient, url: str, body: dict[str, Any], restore: dict[str, Any]) -> BootstrapResponse:
@@ -86,19 +76,13 @@ def request(admin: AdminClient, url: str, body: dict[str, Any], restore: dict[st
 
 def check_result(response: BootstrapResponse, backup: BackupFile, options: RestoreOptions) -> None:
     """Reports the restored data. Raises CommandError if it differs from the backup."""
-    restored, report, jump = response.restored, backup.report, options.jump
+    restored, report = response.restored, backup.report
     if restored is None or (backup.has_verified_records and (restored.keys, restored.content_hash) != report.content):
         text = (
             f"{response.node_id} bootstrapped a cluster whose content does not match the backup. Reset the member, and"
             " then repeat the restore"
         )
         raise CommandError(text, UNKNOWN, reason="content_differs")
-    if jump.minimum and restored.revision <= jump.minimum:
-        text = (
-            f"{response.node_id} started the cluster at revision {restored.revision}, which does not exceed the minimum"
-            f" revision {jump.minimum}. Upgrade the member, empty its data directory, and then repeat the restore"
-        )
-        raise CommandError(text, UNKNOWN, reason="member_outdated")
     print_note(
         f"restored {_count(restored.keys, 'key')} at revision {restored.revision}; the content hash matches the backup"
     )
@@ -141,20 +125,6 @@ def _count(number: int, noun: str) -> str:
     return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
-def _supported_jump(admin: AdminClient, url: str, jump: RevisionJump, revision: int) -> RevisionJump:
-    """Returns the options to send for a backup at `revision`. Raises CallError if the member cannot honor `jump`.
-
-    A member of release 0.3.0 or earlier accepts no options, but its fixed jump usually exceeds the minimum.
-    """
-    if jump == DEFAULT_JUMP or (status := admin.status(url)).revision_options:
-        return jump
-    if not jump.bump and legacy_first_revision(revision, time.time()) > jump.minimum:
-        return DEFAULT_JUMP
-    description = "a revision bump" if jump.bump else f"the minimum revision {jump.minimum}"
-    text = f"{url} runs version {status.version}, which does not support {description}: upgrade that member first"
-    raise CommandError(text, reason="member_outdated")
-
-
 def _missing_tokens_note(*, has_users: bool) -> str:
     """Returns the advice for a restored etcd snapshot that has authentication enabled.
 
@@ -180,7 +150,7 @@ def _send(admin: AdminClient, url: str, backup: BackupFile) -> None:
     If the member is not Idle, an earlier or concurrent attempt may already have restored the backup. The response to
     the bootstrap request will show whether it did.
     """
-    while (status := admin.status(url)).state is State.IDLE:
+    while admin.status(url).state is State.IDLE:
         try:
             with backup.path.open("rb") as file:
                 remaining = max(1.0, admin.deadline - time.monotonic())
@@ -189,8 +159,6 @@ def _send(admin: AdminClient, url: str, backup: BackupFile) -> None:
             raise connect_failed(url, e, write=True) from None
         except httpx.HTTPError as e:
             raise no_response(url, e) from None
-        if problem_of(response)["code"] == "no_such_route":
-            raise _too_old_error(url, status)
         check_port(url, response, admin=True)
         if response.status_code == 200 or problem_of(response)["code"] == "not_idle":
             return
@@ -201,8 +169,3 @@ def _send(admin: AdminClient, url: str, backup: BackupFile) -> None:
 def is_embedded(status: StatusResponse) -> bool:
     """Returns True if the member is embedded in a user's application. Such a member has no separate client port."""
     return status.client_url == status.peer_url
-
-
-def _too_old_error(url: str, status: StatusResponse) -> CommandError:
-    text = f"{url} runs version {status.version}, which cannot restore a backup: upgrade that member first"
-    return CommandError(text, reason="member_outdated")

@@ -22,7 +22,7 @@ from oarlock.cli.backup.backup_file import open_backup
 from oarlock.cli.backup.revision_options import BumpRevisionOption, MinRevisionOption
 from oarlock.cli.cluster import bootstrap_from_backup
 from oarlock.cli.cluster.bootstrap_from_archive import ArchivePoint, restore_point
-from oarlock.cli.cluster.bootstrap_from_backup import RestoreOptions, verifies_like_this_command
+from oarlock.cli.cluster.bootstrap_from_backup import RestoreOptions
 from oarlock.cli.cluster.formation import RESUME, Created, form_cluster, read_statuses
 from oarlock.cli.cluster.recover import recover_cluster
 from oarlock.cli.cluster.running_cluster import check_no_running_cluster
@@ -182,8 +182,7 @@ def bootstrap(
             check_no_running_cluster(admin, members)
 
     def create(url: str, request: dict[str, Any]) -> Created:
-        # A release that reports no evidence would reject the field.
-        if force_empty and "known_cluster" in admin.status(url).model_fields_set:
+        if force_empty:
             request = request | {"force_empty": True}
         return _create(admin, url, backup, request, options)
 
@@ -259,8 +258,7 @@ def _create(
     if name is None:
         what = f"bootstrap (--request-id {body['request_id']})"
         return admin.post(url, "/admin/bootstrap", body, BootstrapResponse, what=what), []
-    verifies = partial(verifies_like_this_command, admin, url)
-    with open_backup(name, options.prefix, with_users=options.keep_tokens, receiver_verifies=verifies) as backup:
+    with open_backup(name, options.prefix, with_users=options.keep_tokens, receiver_verifies=True) as backup:
         before_upload()
         restore = bootstrap_from_backup.upload(admin, url, backup, options)
         response = bootstrap_from_backup.request(admin, url, body, restore)

@@ -16,7 +16,6 @@ import typer
 
 from oarlock.admin_client.catching_up import (
     check_still_caught_up,
-    leader_checks_promotion,
     wait_for_catch_up,
     wait_for_remaining_voters,
 )
@@ -38,7 +37,7 @@ from oarlock.cli.options import DEFAULT_PEERS, OutputOption, PeerOption, Timeout
 from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note, print_result
 from oarlock.cli.redaction import without_credentials
 from oarlock.cli.safe_text import json_text, table
-from oarlock.errors import CallError, WrongEndpoint
+from oarlock.errors import CallError
 from oarlock.wire.admin_models import (
     NODE_ID,
     ClearAlarmResponse,
@@ -261,8 +260,7 @@ def add(
 
 def add_member(admin: AdminClient, url: str, *, as_learner: bool, advice: str = "") -> str:
     """Returns the member's node ID. It can be repeated. `advice` says how to continue after a failure."""
-    newcomer = _check_new_member(admin, url)
-    member = member_of(newcomer, promote=not as_learner and leader_checks_promotion(admin, newcomer))
+    member = member_of(_check_new_member(admin, url), promote=not as_learner)
     if admin.change(add_learners([member])):
         print_note(f"added {member.id} as a learner")
     if not as_learner:
@@ -276,14 +274,12 @@ def add_member(admin: AdminClient, url: str, *, as_learner: bool, advice: str = 
 def _promote(admin: AdminClient, node_id: str, url: str | None) -> None:
     """Marks a learner for promotion, and waits until it is a voter that can serve. Raises CallError.
 
-    If the leader would not wait for the learner's state, the mark is set only after the learner has caught up. If this
-    command cannot reach the learner, the leader alone decides.
+    If this command cannot reach the learner, the leader alone decides.
     """
     promotion = promote_learner(node_id)
-    status = admin.try_status(url) if url is not None else None
-    if url is None or status is None:
+    if url is None or admin.try_status(url) is None:
         print_note(f"warning: {node_id} does not respond to this command, so only the leader checks its progress")
-    elif leader_checks_promotion(admin, status) and admin.change(promotion):
+    elif admin.change(promotion):
         with after_change(f"{node_id} was marked for promotion, and becomes a voter when it has caught up"):
             wait_for_catch_up(admin, node_id, url)
     else:
@@ -309,7 +305,7 @@ def _check_new_member(admin: AdminClient, url: str) -> StatusResponse:
     _, leading = admin.leader()
     if status.cluster_id not in (None, leading.cluster_id):
         raise CommandError(f"{status.node_id} belongs to a different cluster, {status.cluster_id}")
-    if leading.scope and not status.scope:  # This is not an error, because earlier releases have no scopes.
+    if leading.scope and not status.scope:
         print_note(f"warning: {_missing_scope(status.node_id, leading.scope)}")
     for problem in status.certificate.problems if status.certificate is not None else ():
         print_note(f"warning: {status.node_id} may be unable to join: {problem}")
@@ -464,13 +460,7 @@ def defragment(
     target = single_endpoint(url)
     admin = connect_admin([target], token_file, timeout)
     admin.status(target)  # An unresponsive member fails this request quickly.
-    try:
-        reply = admin.post(target, "/admin/defragment", {}, DefragmentResponse, what="the defragmentation")
-    except WrongEndpoint as error:
-        if error.reason != "wrong_url" or error.unknown:
-            raise
-        # The status request has shown that this is a peer port, so only the route is missing.
-        raise CommandError(f"{target} runs a release that cannot defragment: upgrade the member first") from None
+    reply = admin.post(target, "/admin/defragment", {}, DefragmentResponse, what="the defragmentation")
     before, after = reply.before_bytes / (1 << 20), reply.after_bytes / (1 << 20)
     print_note(f"the state file of {reply.node_id} had {before:,.1f} MiB, and now has {after:,.1f} MiB")
     print_change("", reply.model_dump(), output)
@@ -494,10 +484,7 @@ def clear_alarm(
     """
     target = single_endpoint(url)
     admin = connect_admin([target], token_file, timeout)
-    status = admin.status(target)
-    reply = ClearAlarmResponse(node_id=status.node_id, cleared=False)
-    if status.storage.repair_alarm:  # An earlier release has neither the alarm nor the route.
-        reply = admin.post(target, "/admin/clear-alarm", {}, ClearAlarmResponse, what="clearing the alarm")
+    reply = admin.post(target, "/admin/clear-alarm", {}, ClearAlarmResponse, what="clearing the alarm")
     print_note(f"cleared the alarm of {reply.node_id}" if reply.cleared else f"{reply.node_id} has no alarm")
     print_change("", reply.model_dump(), output)
 

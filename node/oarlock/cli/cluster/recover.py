@@ -177,13 +177,6 @@ def _call(admin: AdminClient, call: AdminCall) -> AdminReply:
     except httpx.HTTPError as e:
         raise no_response(call.url, e, write=changes) from None
     problem = problem_of(response) if response.status_code >= 400 else {}
-    # After a write request, no_such_route means that the member's version is too old. After a read request, it means
-    # that the URL is wrong, because every version serves the status route.
-    if changes and problem.get("code") == "no_such_route":
-        return AdminFailure(
-            "too_old",
-            "its Oarlock release is too old to support freezing: stop it permanently, and name it with --gone",
-        )
     admin.check(call.url, response, write=changes)
     if problem:
         return AdminFailure(problem["code"], str(problem.get("detail")))

@@ -29,14 +29,14 @@ _COLUMNS = ("REVISION", "TIME", "CALLER", "CHANGE", "BYTES", "VALUE")
 _UNKNOWN = "(unknown)"
 
 
-class _History(msgspec.Struct, omit_defaults=True):
-    """One or more pages of `GET /v1/history`. Release 0.3.0 does not send `recording`."""
+class _History(msgspec.Struct):
+    """One or more pages of `GET /v1/history`."""
 
     changes: list[dict[str, Any]]
     more: bool
     compact_revision: int
     revision: int
-    recording: bool | None = None
+    recording: bool
 
 
 def history(
@@ -161,11 +161,5 @@ def _notes(found: _History, before: int | None, subject: str) -> Iterator[str]:
         )
         when = f"when the history was compacted at revision {found.compact_revision}"
         yield f"{lost} of the {subject} were discarded {when}."
-    if all("time_ms" in change for change in found.changes):
-        return
-    if found.recording is None:
-        yield "The member runs Oarlock 0.3.0, which records neither times nor callers. Upgrade all members."
-    elif not found.recording:
-        yield "Times and callers are not recorded until all members are upgraded and the cluster version is not held."
-    else:
+    if not all("time_ms" in change for change in found.changes):
         yield "The time and the caller are unknown for changes from before an upgrade or an import from etcd."

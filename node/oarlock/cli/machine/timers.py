@@ -16,7 +16,6 @@ from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_chang
 from oarlock.cli.safe_text import escaped, json_text, plural, table
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import query_of
-from oarlock.cluster.releases import parse_release
 from oarlock.errors import CallError, WrongEndpoint
 
 PAGE_TIMERS = 100  # A member returns at most this many timers in one response.
@@ -143,12 +142,9 @@ def _request(client: CommandClient, path: str, *, write: bool) -> _Page:
     try:
         response = client.write_once("POST", path) if write else client.read(path)
     except WrongEndpoint as error:
-        if error.unknown or "oarlock-member" not in (status := client.read("/v1/status")).headers:
+        if error.unknown or "oarlock-member" not in client.read("/v1/status").headers:
             raise
         message = "the member does not serve failed timers: they exist only for a custom state machine (--machine)"
-        version = status.json()["version"] if status.status_code == 200 else ""
-        if (0, 1) <= parse_release(version).release < (0, 4):
-            message = f"the member runs Oarlock {version}, which does not keep failed timers; upgrade it first"
         raise CommandError(message, reason="no_such_route") from None
     if response.status_code != 200:
         raise call_error(response, write=write)

@@ -70,9 +70,6 @@ class ClusterSource:
         try:
             with self._client.connection(TIMEOUT_SECONDS) as http:
                 response = http.get(f"{url}/v1/{api}", params=query)
-                if response.status_code == 404 and "oarlock-member" in http.get(f"{url}/v1/status").headers:
-                    reason = f"{url} runs a release without the {api} API; upgrade it, or use `oarlock member status`"
-                    raise CallError(reason, problem=diagnostics.problem_of(response))
         except (httpx.ConnectError, httpx.ConnectTimeout) as error:
             raise diagnostics.connect_failed(url, error) from None
         except httpx.HTTPError as error:

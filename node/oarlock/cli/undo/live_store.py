@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
 from typing import Any
 from urllib.parse import unquote, urlencode
 
@@ -18,7 +17,7 @@ from oarlock.cli.undo.differences import Difference, Version
 from oarlock.client.calls import JSON
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import to_base64, to_json
-from oarlock.errors import CallError, WrongEndpoint
+from oarlock.errors import CallError
 
 
 class LiveStore:
@@ -98,30 +97,17 @@ class LiveStore:
         body = to_json({"since": since, "changes": changes})  # Bytes are encoded as base64.
         # The key needs no date, because a late repetition conflicts with the first revert.
         headers = {**JSON, "idempotency-key": str(uuid.uuid4())}
-        with self._explaining_missing_routes():
-            response = self._client.write("POST", "/v1/revert", body, headers=headers)
+        response = self._client.write("POST", "/v1/revert", body, headers=headers)
         return [batch[position] for position in _json(response, write=True)["conflicts"]]
 
     def _get(self, path: str, **query: bytes | str | int) -> Any:
-        with self._explaining_missing_routes():
-            response = self._client.read(f"{path}?{urlencode(query)}" if query else path)
+        response = self._client.read(f"{path}?{urlencode(query)}" if query else path)
         body = _json(response, write=False)
         cluster_id = unquote(response.headers.get("oarlock-cluster", ""))
         self.cluster_id = self.cluster_id or cluster_id
         if cluster_id not in ("", self.cluster_id):
             raise CommandError("the endpoints belong to different clusters, or the cluster has just been restored")
         return body
-
-    @contextmanager
-    def _explaining_missing_routes(self) -> Iterator[None]:
-        """Once a member has listed keys, a missing route points to an earlier release instead of a wrong port."""
-        try:
-            yield
-        except WrongEndpoint as error:
-            if not self.cluster_id or error.reason != "wrong_url":
-                raise
-            message = "an endpoint does not support undo: upgrade every member to 0.4.0 or later, and check --endpoint"
-            raise CommandError(message, reason=error.reason) from None
 
 
 def is_compacted(error: CallError) -> bool:

@@ -77,14 +77,6 @@ def _read_lines(url: str, response: httpx.Response) -> UsageResponse:
 
 def _explain(http: httpx.Client, url: str, response: httpx.Response) -> CallError:
     problem = diagnostics.problem_of(response)
-    is_custom_machine = str(problem.get("detail")).startswith(diagnostics.OTHER_MACHINE)
-    lacks_route = problem["code"] == "no_such_route" and not is_custom_machine
-    if lacks_route and "oarlock-member" in http.get(f"{url}/v1/status").headers:
-        message = (
-            f"{url} runs a release without the usage API; upgrade it, or use"
-            " `oarlock snapshot save - | oarlock usage --from -`"
-        )
-        return CallError(message, problem=problem)
     diagnostics.check_port(url, response)
     error = diagnostics.call_error(response, write=False, url=url)
     if problem["code"] == "forbidden":

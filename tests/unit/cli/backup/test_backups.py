@@ -8,17 +8,14 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.support.backup_files import damaged_backup
 from tests.unit.cli.support import run
 from tests.unit.machine.support import OLD
 
 from oarlock.admin_client import client
-from oarlock.cli.backup import backup_file
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE
 
 BACKUP = gzip.decompress(OLD.read_bytes())
 SHA256 = "8b69eabc2f62cbea851becd9ab9c5c3c4b484313d367629d3121735f139e09d7"
-NO_ROUTE = {"code": "no_such_route", "outcome": "not_applied"}
 NODE = "m1-0123456789abcdef"
 
 
@@ -53,16 +50,9 @@ def test_inspect_explains_why_a_file_is_not_a_valid_backup(tmp_path: Path, backu
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("upload", "keys", "code", "message"),
-    [
-        (200, 3, 0, ""),
-        (200, 2, UNKNOWN, "content does not match the backup"),
-        (404, 3, FAILED, "upgrade that member first"),
-    ],
-)
+@pytest.mark.parametrize(("keys", "code", "message"), [(3, 0, ""), (2, UNKNOWN, "content does not match the backup")])
 def test_bootstrap_verifies_the_restored_data_against_the_backup(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, backup: str, upload: int, keys: int, code: int, message: str
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, backup: str, keys: int, code: int, message: str
 ) -> None:
     def respond(request: httpx.Request) -> httpx.Response:
         if request.url.path == "/admin/status":
@@ -70,7 +60,7 @@ def test_bootstrap_verifies_the_restored_data_against_the_backup(
         if request.method == "PUT":
             assert request.url.path == f"/admin/backups/{SHA256}"
             assert (request.read(), request.headers["content-length"]) == (BACKUP, str(len(BACKUP)))
-            return httpx.Response(upload, json=NO_ROUTE if upload == 404 else {})
+            return httpx.Response(200, json={})
         content_hash = json.loads(run("snapshot", "inspect", backup).stdout)["content_hash"]
         restored = {"revision": 7, "keys": keys, "content_hash": content_hash}
         return httpx.Response(200, json={"cluster_id": "prod+1", "node_id": NODE, "restored": restored})
@@ -82,23 +72,6 @@ def test_bootstrap_verifies_the_restored_data_against_the_backup(
     assert done.exit_code == code, done.stderr
     assert message in done.stderr
     assert run("cluster", "bootstrap", "--prefix", "a", "--token-file", "token").exit_code == USAGE
-
-
-@pytest.mark.parametrize("status", [200, 503], ids=["release 0.3.0", "no status"])
-def test_large_backup_is_verified_by_the_command_unless_the_member_is_known_to_do_it(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, status: int
-) -> None:
-    def respond(request: httpx.Request) -> httpx.Response:
-        assert request.url.path == "/admin/status"
-        return httpx.Response(status, json=IDLE)
-
-    (tmp_path / "token").write_text("secret")
-    (tmp_path / "backup").write_bytes(damaged_backup())
-    monkeypatch.setattr(backup_file, "LARGE_BYTES", 0)
-    monkeypatch.setattr(client, "http_client", lambda *_: httpx.Client(transport=httpx.MockTransport(respond)))
-    done = run("cluster", "bootstrap", "--from", str(tmp_path / "backup"), "--token-file", str(tmp_path / "token"))
-    assert done.exit_code == FAILED
-    assert "'account' does not match its digest" in done.stderr
 
 
 IDLE = {

@@ -4,20 +4,14 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.unit.cli.support import status_response
 from typer.testing import CliRunner
 
 from oarlock.cli.app import build_app
 from oarlock.cli.output import FAILED, USAGE
 
 
-@pytest.mark.parametrize(("peer_port", "text"), [(True, "upgrade the member"), (False, "is the wrong port")])
-def test_defragment_distinguishes_an_old_member_from_a_wrong_port(
-    peer_port: bool, text: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_defragment_reports_a_wrong_port(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def respond(request: httpx.Request) -> httpx.Response:
-        if peer_port and request.url.path == "/admin/status":
-            return status_response("Participating")
         return httpx.Response(404, json={"code": "no_such_route", "detail": "?", "outcome": "not_applied"})
 
     token = tmp_path / "token"
@@ -26,7 +20,7 @@ def test_defragment_distinguishes_an_old_member_from_a_wrong_port(
     monkeypatch.setattr("oarlock.admin_client.client.http_client", lambda _: client)
     result = CliRunner().invoke(build_app(), ["member", "defragment", "http://a", "--token-file", str(token)])
     assert result.exit_code == FAILED
-    assert text in result.stderr
+    assert "is the wrong port" in result.stderr
 
 
 def test_salvage_reports_a_missing_destination_directory(tmp_path: Path) -> None:

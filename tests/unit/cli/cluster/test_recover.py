@@ -11,7 +11,6 @@ from tests.property.recovery_support import CLUSTER, Model, member, three
 
 from oarlock.admin_client.client import AdminClient
 from oarlock.cli.cluster import recover as cluster_recover
-from oarlock.cluster.revision_jump import RevisionJump
 from oarlock.errors import CallError
 from oarlock.quorum_recovery.steps import AdminCall, AdminFailure
 from oarlock.wire.admin_models import FreezeRequest, RecoverRequest, UnfreezeRequest
@@ -19,16 +18,12 @@ from oarlock.wire.admin_models import FreezeRequest, RecoverRequest, UnfreezeReq
 BODIES = {"freeze": FreezeRequest, "unfreeze": UnfreezeRequest, "recover": RecoverRequest}
 
 
-def admin_of(models: dict[str, Model], *, old: str = "") -> AdminClient:
-    """`old`: the name of a member of a version that cannot be frozen."""
-
+def admin_of(models: dict[str, Model]) -> AdminClient:
     def respond(request: httpx.Request) -> httpx.Response:
         url, what = f"{request.url.scheme}://{request.url.host}:1", request.url.path.rpartition("/")[2]
         model = models[url]
         if not model.up:
             raise httpx.ConnectError("connection refused")
-        if model.name == old:
-            return httpx.Response(404, json={"code": "no_such_route", "detail": "?", "outcome": "not_applied"})
         reply = model.serve(AdminCall(url, request.url.path, BODIES[what](**json.loads(request.content)), None))
         if isinstance(reply, AdminFailure):
             return httpx.Response(409, json={"code": reply.code, "detail": reply.why, "outcome": "not_applied"})
@@ -46,8 +41,6 @@ def test_error_names_the_member_that_blocks_recovery_and_the_remedy() -> None:
         cluster_recover._recover(
             admin_of(models), CLUSTER, [member("b").id, member("c").id], start_over=False, confirm=False
         )
-    with pytest.raises(CallError, match="stop it permanently, and name it with --gone"):
-        cluster_recover._recover(admin_of(models, old="c"), CLUSTER, [member("b").id], start_over=False, confirm=False)
     assert {model.cluster for model in models.values()} == {CLUSTER}
 
 
@@ -61,10 +54,3 @@ def test_recovery_asks_for_confirmation_and_uses_the_newest_data(monkeypatch: py
     done = cluster_recover._recover(admin, CLUSTER, gone, start_over=False, confirm=False)
     assert done.node_id == "b-new"
     assert [model.cluster == CLUSTER for model in models.values()] == [True, False, True]
-
-
-def test_revision_options_are_an_error_if_the_survivor_does_not_support_them() -> None:
-    models = three()
-    with pytest.raises(CallError, match="supports no revision bump"):
-        cluster_recover._recover(admin_of(models), CLUSTER, [], RevisionJump(bump=5), start_over=False, confirm=False)
-    assert {model.cluster for model in models.values()} == {CLUSTER}
