@@ -87,6 +87,6 @@ def _decode(data: bytes, name: object, kind: str) -> str:
         line = text.count("\n", 0, skipped.start()) + 1
         raise TlsError(
             f"{name} has a block that OpenSSL would ignore, in line {line}; the block's first line must consist only of"
-            f" a marker such as -----BEGIN {kind.upper()}-----, without indentation"
+            f" a marker such as -----BEGIN {kind.upper()}-----, without indentation, and end with LF or CRLF"
         )
     return f"{text}\n"
