@@ -34,9 +34,12 @@ def test_every_message_after_a_lost_disk_leads_to_the_replacement(tmp_path: Path
     with running(tmp_path, 3) as members:
         lost, *others = members
         shell, alone = Shell(tmp_path, members), Shell(tmp_path, [lost])
-        for member in others if peers == "released" else ():
+        for member in members if peers == "released" else ():
             member.kill()
-            member.python = releases.python(releases.NEWEST, tmp_path / "release")
+            if member is lost:  # It creates the cluster, with a version that the released members support.
+                member.options = ["--hold-cluster-version"]
+            else:
+                member.python = releases.python(releases.NEWEST, tmp_path / "release")
             member.start()
             wait_for_startup(member)
         shell(*bootstrap(*members))
