@@ -14,7 +14,6 @@ from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, MAX_REVISION, RevisionJump
 from oarlock.cluster.scope import may_follow
-from oarlock.cluster.transfer_reasons import TransferReason
 
 
 class State(StrEnum):
@@ -90,7 +89,7 @@ class BackupResponse(_Response):
 
 
 class _JumpRequest(_Request):
-    """The options of a revision jump. Releases up to 0.3.0 reject these fields, so omit them unless they are set."""
+    """The options of a revision jump."""
 
     bump_revision: Annotated[int, Field(ge=1, le=MAX_REVISION)] | None = None
     min_revision: Annotated[int, Field(ge=1, le=MAX_REVISION)] | None = None
@@ -133,10 +132,9 @@ class _NewClusterRequest(_Request):
 class BootstrapRequest(_NewClusterRequest):
     """A request to create a new cluster.
 
-    If `restore` is set, the cluster starts with the data of a backup. Members that run version 0.1 reject that field.
+    If `restore` is set, the cluster starts with the data of a backup.
 
-    A member whose status has `known_cluster` creates an empty cluster only if `force_empty` is true. Releases up to
-    0.5.0 reject that field.
+    A member whose status has `known_cluster` creates an empty cluster only if `force_empty` is true.
     """
 
     force_empty: bool | None = None
@@ -175,7 +173,7 @@ class DrainRequest(_Request):
     node_id: str  # The request is rejected if the member has a different node ID.
     delay_seconds: Annotated[float, Field(ge=0, le=600)] = 0  # The time for load balancers to notice the failing probe.
     ttl_seconds: Annotated[float, Field(ge=0, le=3600)] = 60  # The drain ends unless it is renewed within this time.
-    owner: Literal["admin", "health"] | None = None  # Send this only to a member whose status has `drain_owners`.
+    owner: Literal["admin", "health"] | None = None
 
 
 class DrainResponse(_Response):
@@ -324,7 +322,7 @@ class FrozenResponse(_Response):
     configurations: list[ConfigurationModel]  # The configurations that may be active, as far as this member knows.
     failure: str | None = None  # The reason why the log cannot be read.
     outdated: bool = False  # Whether the log is unreadable only because it requires a newer version.
-    revision_options: bool = False  # Whether the member accepts `bump_revision` and `min_revision`.
+    revision_options: bool = False  # See `StatusResponse`.
 
 
 class PeerModel(_Response):
@@ -374,7 +372,7 @@ class StorageModel(_Response):
     low_on_space: bool
     failure: str | None = None
     quarantines: list[QuarantineModel] = []  # Oldest first.
-    quarantines_known: bool = False  # Whether the member has scanned for quarantines. Older versions never set this.
+    quarantines_known: bool = False  # Whether the member has scanned for quarantines.
     integrity: str = (
         "intact"  # `repairing` if the state is being replaced, or `damaged` if no intact copy is available.
     )
@@ -421,7 +419,7 @@ class EventModel(_Response):
     voters: list[str] = []  # The members that became voters.
     learners: list[str] = []  # The members that became learners.
     removed: list[str] = []
-    cause: str = ""  # Why `leader` was lost. Releases up to 0.5.0 report no cause.
+    cause: str = ""  # Why `leader` was lost.
     reason: str = ""  # Why this member transferred its leadership.
 
 
@@ -464,6 +462,7 @@ class KnownClusterModel(_Response):
 
 
 class StatusResponse(_Response):
+    # Later fields have defaults, so that tools can identify and back up a member of any release.
     state: State
     reason: str = ""  # An explanation if the state is not Participating.
     cluster_id: str | None  # The effective cluster ID, or None while the member is Idle.
@@ -491,7 +490,7 @@ class StatusResponse(_Response):
     snapshot: SnapshotModel | None = None
     retains_snapshots: bool = True  # If false, `snapshot` may describe a temporary snapshot that has been deleted.
     taking_snapshot: bool = False
-    state_bytes: int = 0  # The size of a snapshot taken now. Older versions report 0.
+    state_bytes: int = 0  # The size of a snapshot taken now.
     pod_uid: str | None = None
     volume_uid: str | None = None
     failed_timers: int = 0  # The number of timers that wait for an administrator to retry or discard them.
@@ -500,35 +499,36 @@ class StatusResponse(_Response):
     class_version_failure: str | None = None
     pending_class_version: int = 0  # The version that this member, as the leader, is trying to activate, or else 0.
     held_cluster_version: int = 0  # The newer cluster version that a member holds back, or else 0.
-    member_class_version: int = 0  # The version of this member's class. Releases up to 0.3.0 report 0.
+    member_class_version: int = 0  # The version of this member's class.
     held_class_version: int = 0  # `member_class_version` if a member holds back its activation, or else 0.
     # The tables on which this member, as the leader, rejects writes because it cannot maintain an active index.
     restricted_tables: list[str] = []
     failing_periodic_commands: list[str] = []  # The periodic commands whose latest run failed on this member.
     access_rights: bool = False  # Whether this member requires client tokens, and will still do so after a restart.
-    certificate: CertificateModel | None = None  # None if the member does not use TLS or runs an older version.
+    certificate: CertificateModel | None = None  # None if the member does not use TLS.
     frozen_by: str | None = None  # The ID of the request that froze this member.
     recovered_from: str | None = None  # The old effective cluster ID, if the cluster was recovered on this member.
-    client_authorities: list[str] | None = None  # The IDs of the client CAs, or None if an older version responds.
-    token_ca: str | None = None  # The certificates in --tls-token-ca as PEM, or None if an older version responds.
+    client_authorities: list[str] = []  # The IDs of the client CAs.
+    token_ca: str = ""  # The certificates in --tls-token-ca as PEM.
     tokens: list[str] = []  # The `token_id` of each token that the member accepts. The token that it sends is first.
-    # The member's scope, which is NAMESPACE/NAME under the operator. None if it has no scope or runs an older version.
+    # The member's scope, which is NAMESPACE/NAME under the operator. None if it has no scope.
     scope: str | None = None
     # The origin of the data, if the data is a copy. This field is also set if the state is Frozen or Corrupt.
     copied_from: str | None = None
     # The node IDs of recently rejected peers. Each was a second process with a member's node ID, or in another scope.
     duplicates: list[str] = []
-    activity: ActivityModel | None = None  # None if the member has not read its log, or runs an older version.
-    revision_options: bool = False  # Whether the member accepts `bump_revision` and `min_revision`.
-    checks_promotion: bool = False  # Whether the member reports and checks the applied state before a promotion.
-    transfer_reasons: bool = False  # Whether the member accepts the `reason` of a leadership transfer.
-    drain: Drain | None = None  # None if the member runs an older version, which cannot be drained.
+    activity: ActivityModel | None = None  # None if the member has not read its log.
+    # The next three flags are always true. Only the command and the operator of release 0.7 read them.
+    revision_options: bool = False
+    checks_promotion: bool = False
+    transfer_reasons: bool = False
+    drain: Drain | None = None  # None while the member's event loop is blocked.
     known_cluster: KnownClusterModel | None = None  # If this is set, `reason` has the remedy.
     unknown_variables: dict[str, str] = {}  # The ignored `OARLOCK_*` variables, each with the nearest valid name.
     memory_limit_bytes: int | None = None  # The memory limit of the member's container or systemd unit at its start.
     failed: bool = False  # An embedded member has had a fatal error. Its state is Lagging, but it does not vote.
     impairment: str | None = None  # disk_slow | disk_hung | not_receiving. An impaired voter is Lagging.
-    # admin | health | member, or None up to release 0.5.0. `drain` shows only the stage of a drain by `admin`.
+    # admin | health | member, or None like `drain`, which shows only the stage of a drain by `admin`.
     drain_owners: list[str] | None = None
     sync_seconds: float = 0.0  # The typical duration of a log write in the last 25 s, or 0 if there were few writes.
     cpu_throttled_ratio: float = 0.0  # The typical share of that time for which a CPU limit stopped the member.
@@ -537,7 +537,7 @@ class StatusResponse(_Response):
     # The peers whose clocks are provably more than 30 s ahead of this leader's (positive) or behind it (negative).
     clock_skew_seconds: dict[str, int] = {}
     # The peers to which connections have failed for ten election timeouts. None if the member itself has not been
-    # running for that long, or runs a release up to 0.5.0.
+    # running for that long.
     peer_errors: dict[str, PeerErrorModel] | None = None
     # Only the leader reports the replicated tables. The list is empty up to release 0.7.0.
     limits: list[LimitUsageModel] = []
@@ -545,10 +545,6 @@ class StatusResponse(_Response):
     @property
     def has_lost_data(self) -> bool:
         return self.known_cluster is not None and self.known_cluster.lost_node_id is not None
-
-    def transfer_request(self, target: str, reason: TransferReason) -> TransferRequest:
-        """Returns a request for this member. It omits the reason if the member's release would reject that field."""
-        return TransferRequest(target=target, reason=reason.value if self.transfer_reasons else None)
 
     def peer_urls(self) -> list[tuple[str, str]]:
         """Returns the node ID and peer URL of each configured member that a tool may contact.

@@ -43,7 +43,7 @@ class TokenRequest(PermissionsModel):
     ttl_seconds: Annotated[float | None, Field(ge=1, le=100 * 366 * 24 * 3600)] = None
     sha256: Digest | None = None
     replace: bool = False
-    certificate: bool | None = None  # Callers omit None, because older members reject this field.
+    certificate: bool | None = None
 
     @model_validator(mode="after")
     def _has_one_credential(self) -> Self:

@@ -30,7 +30,7 @@ class ClientStatusResponse(_Response):
     commit_index: int
     applied_index: int
     revision: int
-    state_bytes: int = 0  # The size of a snapshot taken now. Older versions report 0.
+    state_bytes: int = 0  # The size of a snapshot taken now.
 
 
 class ClusterMember(_Response):

@@ -1,7 +1,7 @@
 """Decides from a member's status whether it can take over from a voter. This module does no I/O.
 
-The command and the operator both check this before they remove a voter, because a leader or a learner of release 0.4.0
-or earlier allows a promotion as soon as the log has arrived. See safety rule 13 (unique peer URLs and promotion).
+The command and the operator both check this before they remove a voter, because a promoted member can have lost its
+state since. See safety rule 13 (unique peer URLs and promotion).
 """
 
 from __future__ import annotations

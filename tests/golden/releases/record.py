@@ -31,6 +31,8 @@ HERE = Path(__file__).parent
 LEDGER = releases.ROOT / "tests/integration/support/ledger.py"
 NAME = "m1"
 DAY_SECONDS = 86_400
+MIB = 1 << 20
+PADDING_MIB = 17  # A release compresses only a snapshot that is larger than a log segment.
 
 
 class Recorder:
@@ -101,10 +103,16 @@ async def record(
             shutil.copytree(member.directory, output / "crashed")
             member.start()
             await running.participating(NAME)
-            for name in ("middle", "late"):
-                await recorder.admin("snapshot")
-                reads = await write(recorder, name)
-            await asyncio.sleep(3)  # The release compresses its older snapshot.
+            padding = [f"/v1/kv/padding/{number}" for number in range(0 if options else PADDING_MIB)]
+            for path in padding:
+                await recorder.send("PUT", path, "\0" * MIB)
+            await recorder.admin("snapshot")
+            for path in padding:
+                await recorder.send("DELETE", path)
+            await write(recorder, "middle")
+            await recorder.admin("snapshot")
+            reads = await write(recorder, "late")
+            await asyncio.sleep(5)  # The release compresses its older snapshot.
             await recorder.save(output / "stopped.json", reads)
             assert member.stop() == 0
             shutil.copytree(member.directory, output / "stopped")
@@ -125,7 +133,7 @@ async def record_release(commit: str) -> None:
 
 
 def pack(directory: Path, archive: Path) -> None:
-    """Leaves out the ballast, and stores the preallocated space of the log as holes."""
+    """Leaves out the ballast, and stores the preallocated space of the log and the padding as holes."""
     for file in [path for path in directory.rglob("*") if path.is_file() and path.stat().st_size]:
         subprocess.run(["fallocate", "--dig-holes", file], check=True)
     options = ["--sparse", "--exclude=ballast", "--owner=0", "--group=0", "--numeric-owner", "--sort=name"]

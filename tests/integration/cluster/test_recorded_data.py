@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import hashlib
 import json
+import shutil
 import tarfile
 from pathlib import Path
 
 import pytest
 from tests.integration.support import ledger
 from tests.support.in_process_member import RunningMember, running_member, until
-from tests.support.releases import RELEASED, ROOT, since
+from tests.support.releases import RELEASED, ROOT, V0_2_0, since
 
 from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.kv import KvMachine
@@ -61,6 +62,16 @@ async def test_data_directory_of_each_release_opens_whole(recorded: Path, kind: 
     async with running_member(recorded / ending, bootstrap=False, machine=MACHINES[kind]()) as member:
         await check_upgraded(member, kind, json.loads((recorded / f"{ending}.json").read_text()))
         assert (await member.peer.post("/admin/snapshot")).is_success, "the upgraded state passes every check"
+
+
+@pytest.mark.parametrize(("release", "kind"), [(release, "store") for release in since(V0_2_0)])
+async def test_compressed_snapshot_of_each_release_rebuilds_the_state(recorded: Path, kind: str) -> None:
+    directory = recorded / "stopped"
+    (compressed,) = directory.glob("snapshots/*/*.zst")
+    for lost in (directory / "state", *set(directory.glob("snapshots/*")) - {compressed.parent}):
+        shutil.rmtree(lost)
+    async with running_member(directory, bootstrap=False, machine=MACHINES[kind]()) as member:
+        await check_upgraded(member, kind, json.loads((recorded / "stopped.json").read_text()))
 
 
 @pytest.mark.parametrize(("release", "kind"), CASES)

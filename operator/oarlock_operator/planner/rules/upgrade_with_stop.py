@@ -16,6 +16,7 @@ from __future__ import annotations
 import json
 
 from oarlock.cluster.releases import PREVIOUS_RELEASE
+from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.version import __version__
 
 from ...api.status import RolloutStatus
@@ -26,7 +27,7 @@ from ...state.observed import Cluster, ObservedState
 from ..actions import Decision, Wait, WriteRollout
 
 NEEDS_STOP = "UpgradeNeedsStop"
-OLDEST_HELD_VERSION = 5  # A member exits if it should hold a lower cluster version.
+
 STARTING = Wait("Resuming", "All members are about to start with the new image.")
 """While this is the planner's decision, the status records no version."""
 
@@ -64,7 +65,7 @@ def prepare_upgrade(world: ObservedState, diagnosis: Diagnosis) -> Decision | No
         return Wait(
             NEEDS_STOP,
             f"The members stay stopped, because the data of release {release} has a cluster version below "
-            f"{OLDEST_HELD_VERSION}, which release {__version__} cannot hold. To upgrade without a rollback, run "
+            f"{OLDEST_SERVED_VERSION}, which release {__version__} cannot hold. To upgrade without a rollback, run "
             f"`{_format_patch(cluster, holdClusterVersion=None)}`. To resume with release {release} instead, set "
             "spec.image back to the image that the members ran.",
             blocked=True,
@@ -90,7 +91,7 @@ def advise_while_hibernated(world: ObservedState) -> str:
 
 def _has_impossible_hold(cluster: Cluster) -> bool:
     """The operators that recorded no cluster version belong to releases with lower cluster versions."""
-    return bool(cluster.spec.hold_cluster_version) and (cluster.status.cluster_version or 0) < OLDEST_HELD_VERSION
+    return bool(cluster.spec.hold_cluster_version) and (cluster.status.cluster_version or 0) < OLDEST_SERVED_VERSION
 
 
 def _describe_gap(release: str) -> str:
@@ -109,7 +110,7 @@ def _describe_start(world: ObservedState) -> str:
     notes = [] if image else [f"Replace IMAGE with your image of release {__version__}."]
     if _has_impossible_hold(cluster):
         changes["holdClusterVersion"] = None
-        notes.append(f"The command removes the hold, which needs cluster version {OLDEST_HELD_VERSION}.")
+        notes.append(f"The command removes the hold, which needs cluster version {OLDEST_SERVED_VERSION}.")
     start = f"To upgrade, start all members with the new image: `{_format_patch(cluster, **changes)}`."
     return " ".join((start, *notes, "If Helm manages the cluster, change its values instead."))
 
