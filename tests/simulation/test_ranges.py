@@ -26,7 +26,7 @@ POINTS = (
 
 
 @pytest.mark.timeout(600)
-def test_an_upgrade_to_version_4_under_faults_violates_no_oracle() -> None:
+def test_an_upgrade_under_faults_violates_no_oracle() -> None:
     reached: Counter[str] = Counter()
     for seed in range(60):
         if seed >= 12 and all(reached[point] for point in POINTS):

@@ -156,7 +156,9 @@ CLIENT_ERRORS: Final = (
     ),
     ErrorCode(503, "rights_changed", "The token's permissions changed while the request was in progress."),
     ErrorCode(
-        503, "version_not_in_force", "At least one member still runs a version that is too old for this request."
+        503,
+        "version_not_in_force",
+        "The cluster version or the class version that this request needs is not active yet.",
     ),
     ErrorCode(503, "lease_exists", "The lease ID that the member generated is already in use. Retry the request."),
     ErrorCode(503, "clock_skew", "The leader's clock is far ahead. Synchronize the clocks, and retry the request."),

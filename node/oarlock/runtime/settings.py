@@ -212,6 +212,7 @@ class NodeSettings:
         "--hold-cluster-version",
         Section.COMPATIBILITY,
         "Keep the active cluster version after an upgrade, so that the members can return to their previous release."
+        " A version below 5 cannot be held."
         " The version rises once no member has this option.",
         default=False,
     )

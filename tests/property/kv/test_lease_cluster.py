@@ -189,14 +189,6 @@ def test_a_lagging_follower_does_not_renew_a_revoked_lease(cluster: ScriptedClus
     assert [cluster.finish(call).status for call in calls] == [404, 404]
 
 
-@pytest.fixture(params=["current leader", "older leader"])
-def leader_version(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An older leader ignores the lock's name and token in a keepalive, so the follower has to find the lease."""
-    if request.param == "older leader":
-        monkeypatch.setattr(locks, "Renew", lambda lease, *_: lessor.Renew(lease))
-
-
-@pytest.mark.usefixtures("leader_version")
 @pytest.mark.parametrize("lag", [0.0, 1.2])
 def test_a_lagging_follower_renews_a_lock_only_for_its_current_holder(cluster: ScriptedCluster, lag: float) -> None:
     """The previous holder's lease still exists, so only the lock's queue shows that it has lost the lock."""

@@ -4,6 +4,6 @@
 chooses between the two ways of applying by the cluster version. A call that never finishes blocks every member, so
 `start_watchdog` starts a thread that reports such a call.
 
-This code must behave exactly like release 0.2.0, down to the bytes of each row and the text of each result. Members
-of both releases form one cluster during an upgrade, and compare their state hashes.
+This code must behave exactly like release 0.2.0, down to the bytes of each row and the text of each result. A replay
+must reproduce the state and the results that clients have seen.
 """
