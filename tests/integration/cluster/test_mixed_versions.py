@@ -21,7 +21,7 @@ from tests.support.process_cluster import ProcessCluster, cluster
 from tests.support.releases import NEWEST, RELEASED, V0_2_0, V0_3_0, python
 from tests.support.waiting import async_wait_until
 
-from oarlock import AsyncClient
+from oarlock.client import AsyncClient
 from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.kv import KvMachine
 from oarlock.storage.filesystem import RealFiles

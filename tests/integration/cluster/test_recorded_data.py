@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.integration.support import ledger
 from tests.support.in_process_member import RunningMember, running_member, until
-from tests.support.releases import RELEASED, ROOT, V0_2_0, since
+from tests.support.releases import RELEASED, ROOT, V0_2_0, V0_3_0, V0_4_0, since
 
 from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.kv import KvMachine
@@ -64,8 +64,9 @@ async def test_data_directory_of_each_release_opens_whole(recorded: Path, kind: 
         assert (await member.peer.post("/admin/snapshot")).is_success, "the upgraded state passes every check"
 
 
-@pytest.mark.parametrize(("release", "kind"), [(release, "store") for release in since(V0_2_0)])
-async def test_compressed_snapshot_of_each_release_rebuilds_the_state(recorded: Path, kind: str) -> None:
+@pytest.mark.parametrize(("release", "kind"), [(release, "store") for release in (V0_2_0, V0_3_0, V0_4_0)])
+async def test_compressed_snapshot_rebuilds_the_state(recorded: Path, kind: str) -> None:
+    """The recordings of the other releases have no compressed snapshot."""
     directory = recorded / "stopped"
     (compressed,) = directory.glob("snapshots/*/*.zst")
     for lost in (directory / "state", *set(directory.glob("snapshots/*")) - {compressed.parent}):
