@@ -26,6 +26,10 @@ def parse_release(text: str) -> Version:
         return UNKNOWN_RELEASE
 
 
+def is_previous_release(text: str) -> bool:
+    return parse_release(text).release[:2] == Version(PREVIOUS_RELEASE).release
+
+
 def is_before_previous_release(text: str) -> bool:
     """Returns True if `text` names a release from which no rolling upgrade leads to this one."""
     release = parse_release(text)
@@ -37,5 +41,6 @@ def explain_skipped_release(member: str, release: str) -> str:
     return (
         f"Oarlock {__version__} cannot form a cluster with {member}, which runs Oarlock {parse_release(release)}. A"
         f" rolling upgrade works only from release {PREVIOUS_RELEASE}. Either upgrade every member to that release"
-        f" first, or take a backup, stop all members, and then start them with Oarlock {__version__}"
+        f" first, or take a backup, stop all members, and then start them with Oarlock {__version__}. If you have done"
+        f" that already, start {member} with Oarlock {__version__} too"
     )

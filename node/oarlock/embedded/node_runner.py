@@ -29,7 +29,7 @@ from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.node import Node
 from oarlock.runtime.request_failures import lack_of_resources
 from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.startup.upgrade_check import UpgradeRefused
+from oarlock.runtime.startup.upgrade_check import UpgradeRefused, check_upgrade
 from oarlock.runtime.status import state_of
 from oarlock.storage.errors import DirectoryInUse, StorageError
 from oarlock.tls import CA_VARIABLE, TlsError, default_client_context
@@ -99,16 +99,18 @@ class NodeRunner:
             setting = CA_VARIABLE if self._ca_file is None else "`ca_file`"
             raise Error(f"the CA certificate in {setting} cannot be used: {error}", code="member_failed") from None
         host = Host(after_startup=lambda: None, rng=random.SystemRandom(), peer_client=partial(PeerClient, tls=tls))
+        try:
+            await check_upgrade(self.settings, host)
+        except UpgradeRefused as error:
+            raise Error(str(error), code="data_directory") from None
         # After a fatal error, the host application keeps running without the member.
         opening = asyncio.ensure_future(Node.start(self.settings, self.machine, lambda _: None, host))
         try:
             node = await asyncio.shield(opening)
         except asyncio.CancelledError:
-            with contextlib.suppress(StorageError, OSError, UpgradeRefused):
+            with contextlib.suppress(StorageError, OSError):
                 await (await opening).stop()  # releases the lock on the data directory
             raise
-        except UpgradeRefused as error:
-            raise Error(str(error), code="data_directory") from None
         except DirectoryInUse as error:
             reason = (
                 f"{self.settings.data_dir} cannot be used: {error}; run the program in a single process (--workers 1)"

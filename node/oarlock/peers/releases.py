@@ -27,12 +27,12 @@ MAX_PEERS = 64  # At this limit, a new peer replaces the oldest: rule 33 (bounde
 
 
 class PeerStatus(msgspec.Struct, frozen=True):
-    """The fields of `/admin/status` that matter for an upgrade. Every release has the first three."""
+    """The fields of `/admin/status` that matter for an upgrade. Every release has them."""
 
     node_id: NodeId
     version: str
     cluster_version: int
-    held_cluster_version: int = 0
+    state: str
 
 
 async def read_status(client: PeerClient, node_id: NodeId, addresses: Sequence[DialAddress]) -> PeerStatus | None:

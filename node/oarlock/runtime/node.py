@@ -53,7 +53,6 @@ from oarlock.runtime.sharing.load import LoadTable
 from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.runtime.sharing.scheduler import Scheduler
 from oarlock.runtime.sharing.usage import RequestUsage
-from oarlock.runtime.startup.upgrade_check import check_upgrade
 from oarlock.runtime.state import result_check
 from oarlock.runtime.state.disk_usage import DiskUsage
 from oarlock.runtime.status import NodeStatus, is_ready, status_of
@@ -200,8 +199,8 @@ class Node:
     ) -> Node:
         """Opens the data directory and starts crash recovery in the background.
 
-        Raises a storage error with an explanation if this member cannot use the directory, and UpgradeRefused if it
-        must not use it yet.
+        Raises a storage error with an explanation if this member cannot use the directory. A program whose
+        directory can come from an earlier release must call `check_upgrade` first.
 
         `on_fatal` is called when the process should exit. If it returns, the member only reports its failure from then
         on. See safety rule 5 (disk failures and full disks).
@@ -214,7 +213,6 @@ class Node:
                 effect="the kernel may kill the member under load",
                 remedy=f"raise the memory limit to at least {MIN_MEMORY_LIMIT_BYTES >> 20} MiB",
             )
-        await check_upgrade(settings, host)
         open_directory = functools.partial(DataDirectory.open, new_incarnation=host.token)
         directory = await asyncio.to_thread(open_directory, settings.data_dir, settings.name, host.files)
         node = cls(settings, machine, directory, on_fatal, host, user_threads or UserThreads())

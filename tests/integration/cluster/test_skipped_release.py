@@ -87,6 +87,11 @@ async def test_only_an_upgrade_with_a_stop_skips_a_release(tmp_path: Path, relea
         await async_wait_until(is_reported, "the refusal", seconds=60, interval=0.2)
         assert [line["peer"] for line in a.log_lines() if line["event"] == "peer_too_old"] == [node_id]
         assert (await running.status("c"))["state"] == "Isolated"
+
+        async def is_in_overview() -> bool:
+            return f"c runs Oarlock {old_version}" in (await running.http.get(f"{a.client_url}/v1/overview")).text
+
+        await async_wait_until(is_in_overview, "the old release", seconds=30, interval=0.2)
         await stop(b)
         start(b, CURRENT)  # The forgotten member does not keep an upgraded member from restarting.
         await running.participating("a", "b")
@@ -152,9 +157,9 @@ async def test_hold_below_version_5_is_refused_before_any_change(tmp_path: Path)
         await reaches(running, 4, "a", "b")
         await put(running, "a", "before")
         await stop(b)
-        assert "cannot hold cluster version 4" in await refused_start(b), "the other member holds the version"
+        assert "release 0.7 still use version 4" in await refused_start(b)
         await stop(a)
-        assert "cannot hold cluster version 4" in await refused_start(b, HOLD)
+        assert "cannot hold version 4" in await refused_start(b, HOLD)
         for member in (a, b):
             start(member, CURRENT)
         await reaches(running, LATEST_VERSION, "a", "b")

@@ -105,7 +105,7 @@ def test_a_listing_fails_if_its_file_cannot_be_read(tmp_path: Path, monkeypatch:
 def test_the_history_of_a_prefix_sorts_its_keys_without_keeping_them(monkeypatch: pytest.MonkeyPatch) -> None:
     def respond(request: httpx.Request) -> httpx.Response:
         changes = [{"mod_revision": int(request.url.params.get("key", 0)) % 1000}]
-        body = {"changes": changes, "more": False, "compact_revision": 0, "revision": 999}
+        body = {"changes": changes, "more": False, "compact_revision": 0, "revision": 999, "recording": True}
         return httpx.Response(200, headers=HEADERS, json=body)
 
     last_changes = ((number % 1000, b"%0100d" % number) for number in reversed(range(20_000)))

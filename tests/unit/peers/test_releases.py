@@ -18,7 +18,7 @@ class Peer:
     """Replaces the client of the member. The peer responds while `responds` is set."""
 
     def __init__(self, release: str, node_id: str = "b") -> None:
-        self.status, self.requests, self.responds = PeerStatus(node_id, release, 5), 0, asyncio.Event()
+        self.status, self.requests, self.responds = PeerStatus(node_id, release, 5, "Participating"), 0, asyncio.Event()
         self.responds.set()
 
     async def get(self, address, path, max_bytes) -> bytes:
@@ -41,7 +41,7 @@ async def verdict(check: ReleaseCheck, process_id: str = "1", release: str = "")
 async def test_status_is_read_once_for_each_process():
     check = ReleaseCheck(peer := Peer("0.6.0"), 1.0)
     assert await asyncio.gather(verdict(check), verdict(check)) == [HandshakeResult.UNKNOWN_FORMAT] * 2
-    peer.status = PeerStatus("b", "0.7.0", 5)
+    peer.status = PeerStatus("b", "0.7.0", 5, "Participating")
     assert (await verdict(check), peer.requests, list(check.refusals)) == (HandshakeResult.UNKNOWN_FORMAT, 1, ["b"])
     assert (await verdict(check, "2"), peer.requests, check.refusals) == (HandshakeResult.OK, 2, {})
 
@@ -51,7 +51,7 @@ async def test_handshake_that_names_its_release_needs_no_request():
     assert (await verdict(check, release="0.8.0"), peer.requests) == (HandshakeResult.OK, 0)
 
 
-@pytest.mark.parametrize("status", [None, PeerStatus("another", "0.7.0", 5)])
+@pytest.mark.parametrize("status", [None, PeerStatus("another", "0.7.0", 5, "Participating")])
 async def test_peer_is_not_accepted_until_its_release_is_known(status):
     check = ReleaseCheck(peer := Peer("0.7.0"), 1.0)
     peer.status, correct = status, peer.status

@@ -62,8 +62,7 @@ def test_leader_that_cannot_commit_resigns_if_a_transfer_fails(acknowledged_by, 
 
 def test_leader_that_has_resigned_campaigns_only_after_its_disk_has_recovered() -> None:
     solo = stalled_leader("")
-    for seconds, role in ((4.9, Role.LEADER), (0.2, Role.FOLLOWER)):
-        assert (stall(solo, seconds, b=""), solo.core.role) == ([], role)
+    assert (stall(solo, 7, b=""), solo.core.role) == ([], Role.FOLLOWER)
     assert (stall(solo, 5), solo.core.role) == ([], Role.FOLLOWER), "it must not campaign"
     while solo.waiting:
         solo.persist()

@@ -14,6 +14,7 @@ from oarlock.api.overview.observation import MemberReport, Observation, apply_la
 from oarlock.api.overview.wording import format_duration
 from oarlock.cluster import problems
 from oarlock.cluster.problems import Severity
+from oarlock.cluster.releases import explain_skipped_release, is_before_previous_release
 from oarlock.cluster.remedies import WITHOUT_QUORUM, is_negation, replace_command
 from oarlock.cluster.request_limits import MIN_MEMORY_LIMIT_BYTES
 from oarlock.wire.admin_models import State, StatusResponse
@@ -170,6 +171,11 @@ def _state_problems(observation: Observation, status: StatusResponse) -> Iterato
         yield Symptom(problems.STATES_DIFFER, member, f"{name} has a different state than the leader", detail)
     if status.failed:
         yield Symptom(problems.MEMBER_DISABLED, member, f"{name} has failed", reason, "critical")
+    elif is_before_previous_release(status.version):
+        detail = sentence(explain_skipped_release(name, status.version))
+        yield Symptom(
+            problems.MEMBER_ISOLATED, member, f"{name} runs Oarlock {status.version}, which is too old", detail
+        )
     elif status.state is State.COPIED:
         yield Symptom(problems.DUPLICATE_MEMBER, member, f"{name} runs on a copied data directory", reason)
     elif status.has_lost_data:

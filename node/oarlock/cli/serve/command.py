@@ -87,7 +87,7 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
     from oarlock.runtime.host.injected_dependencies import Host
     from oarlock.runtime.memory_sizes import is_scarce
     from oarlock.runtime.node import Node
-    from oarlock.runtime.startup.upgrade_check import UpgradeRefused
+    from oarlock.runtime.startup.upgrade_check import UpgradeRefused, check_upgrade
     from oarlock.storage.errors import StorageError
     from oarlock.version import __version__
 
@@ -105,10 +105,6 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stopping.set)
     await start_threads()
-    try:
-        listeners = Listeners(*[bind(address.host, address.port) for address in configuration.listen])
-    except OSError as e:
-        raise CommandError(str(e)) from None
     freezes = FreezeRecord(settings.data_dir)
     suspend_frozen(machine, freezes.previous())
     user_threads = UserThreads(commands=partial(ExitingCommandThread, record=freezes))
@@ -118,10 +114,13 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
         host = dataclasses.replace(host, peer_client=lambda tokens: PeerClient(tokens, present.now.peer_client))
         policies = TlsPolicies.of(configuration.modes, lambda: present.now)
     try:
-        node = await Node.start(settings, machine, _end_process, host, user_threads)
-    except UpgradeRefused as e:
-        listeners.close()
+        # The ports open afterward, because members that start together would otherwise wait for each other's status.
+        await check_upgrade(settings, host)
+        listeners = Listeners(*[bind(address.host, address.port) for address in configuration.listen])
+    except (UpgradeRefused, OSError) as e:
         raise CommandError(str(e)) from None
+    try:
+        node = await Node.start(settings, machine, _end_process, host, user_threads)
     except (StorageError, OSError) as e:
         listeners.close()
         raise CommandError(f"the data directory {settings.data_dir} cannot be used: {e}") from None

@@ -10,7 +10,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from oarlock.cluster.releases import explain_skipped_release, is_before_previous_release
+from oarlock.cluster.releases import (
+    PREVIOUS_RELEASE,
+    explain_skipped_release,
+    is_before_previous_release,
+    is_previous_release,
+)
 from oarlock.cluster.scope import may_follow
 from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.peers.releases import PeerStatus, read_status
@@ -22,6 +27,7 @@ from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.startup.data_origin import foreign_origin, members_in, previous_url
 from oarlock.runtime.startup.log_summary import LogSummary, peek_log_summary
 from oarlock.storage.directory import DataDirectory
+from oarlock.storage.errors import StorageError
 from oarlock.storage.identity import Identity
 from oarlock.version import __version__
 
@@ -31,11 +37,14 @@ class UpgradeRefused(Exception):
 
 
 async def check_upgrade(settings: NodeSettings, host: Host) -> None:
-    """Raises UpgradeRefused or OSError. Modifies no file."""
-    directory = await asyncio.to_thread(DataDirectory.peek, settings.data_dir, host.files)
-    if directory is None or directory.identity.cluster_id is None or directory.identity.release == __version__:
+    """Raises UpgradeRefused. Modifies no file, and leaves an unreadable directory for the start to report."""
+    try:
+        directory = await asyncio.to_thread(DataDirectory.peek, settings.data_dir, host.files)
+        if directory is None or directory.identity.cluster_id is None or directory.identity.release == __version__:
+            return
+        summary = await asyncio.to_thread(peek_log_summary, directory)
+    except (StorageError, OSError):
         return
-    summary = await asyncio.to_thread(peek_log_summary, directory)
     peers = await _read_statuses(_peers_to_ask(directory.identity, settings, summary), settings, host)
     if why := explain_refusal(summary.cluster_version, peers, holds=settings.hold_cluster_version):
         raise UpgradeRefused(f"{why}. The data in {settings.data_dir} is unchanged")
@@ -43,17 +52,23 @@ async def check_upgrade(settings: NodeSettings, host: Host) -> None:
 
 def explain_refusal(stored_version: int, peers: Sequence[PeerStatus], *, holds: bool) -> str:
     """Returns why a member whose data has the cluster version `stored_version` must not start, or ""."""
+    peers = [peer for peer in peers if peer.state != "Removed"]  # This member may have missed the removal.
     for peer in peers:
         if is_before_previous_release(peer.version):
             return explain_skipped_release(peer.node_id, peer.version)
     # A member that was absent can be behind its cluster. The version is 0 if the data is empty or unreadable.
     version = max([stored_version, *(peer.cluster_version for peer in peers)])
-    if 0 < version < OLDEST_SERVED_VERSION and (holds or any(peer.held_cluster_version for peer in peers)):
+    if not 0 < version < OLDEST_SERVED_VERSION:
+        return ""
+    gap = f"Oarlock {__version__} serves requests only from cluster version {OLDEST_SERVED_VERSION} on"
+    hold = "--hold-cluster-version or spec.holdClusterVersion"
+    if any(is_previous_release(peer.version) for peer in peers):  # Their leader would not raise the version.
         return (
-            f"Oarlock {__version__} cannot hold cluster version {version}, because it serves requests only from version"
-            f" {OLDEST_SERVED_VERSION} on. Take a backup, and start every member without --hold-cluster-version or"
-            " spec.holdClusterVersion. You cannot roll that step back"
+            f"{gap}, but the members of release {PREVIOUS_RELEASE} still use version {version}. First finish the"
+            f" upgrade to that release: remove {hold}, and start or remove every absent member"
         )
+    if holds:
+        return f"{gap}, so it cannot hold version {version}. Take a backup, and remove {hold}. There is no rollback"
     return ""
 
 

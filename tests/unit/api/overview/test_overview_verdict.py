@@ -146,7 +146,7 @@ def test_unreachable_member_keeps_its_last_report_with_its_age() -> None:
         replace(seen, reports=(own, *(replace(one, failure="timeout", age_seconds=42) for one in others)))
     )
     member = result.members[1]
-    assert (member.state, member.role, member.version, member.report_age_seconds) == ("Unreachable", None, "0.3.0", 42)
+    assert (member.state, member.role, member.version, member.report_age_seconds) == ("Unreachable", None, "0.8.0", 42)
     assert result.problems[1].detail.startswith("a cannot get the status of b: timeout. Its last report is 42 s old.")
     assert (result.leaderless_seconds, result.verdict.tolerated_failures) == (12.4, 0)
 

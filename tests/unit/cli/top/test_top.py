@@ -15,7 +15,7 @@ def test_verdict_members_and_problems_are_shown_in_this_order() -> None:
     lines = overview_lines(overview(observe(c=DOWN)), charts=True)
     assert lines[0] == Line("Degraded: c is unreachable; tolerates no failures", "warning")
     assert [(line.text.split(), line.style) for line in lines[4:7:2]] == [
-        (["a", "leader", "Participating", "0.3.0", "2", "0", "0", "5.0", "GiB", "-", "0", "s"], ""),
+        (["a", "leader", "Participating", "0.8.0", "2", "0", "0", "5.0", "GiB", "-", "0", "s"], ""),
         (["c", "-", "Unreachable", "-", "-", "1000", "-", "-", "-", "-"], "warning"),
     ]
     assert lines[9] == Line("warning: c is unreachable", "warning")
@@ -26,7 +26,7 @@ def test_markup_and_control_characters_in_any_text_stay_text() -> None:
     name = "[red]x[/red]\x1b[2J\x9b\n\u202e"
     event = OverviewEvent(time_ms=NOW_MS, kind="started", text="c started")
     encoded = overview(observe(c=DOWN)).model_copy(update={"events": [event]}).model_dump_json()
-    for text in ('"c"', '"test+1"', '"0.3.0"', '"Unreachable"', '"c is unreachable"', '"c started"', '"leader",'):
+    for text in ('"c"', '"test+1"', '"0.8.0"', '"Unreachable"', '"c is unreachable"', '"c started"', '"leader",'):
         encoded = encoded.replace(text, json.dumps(name) + "," * text.endswith(","))
     shown = [line.text for line in overview_lines(OverviewResponse.model_validate_json(encoded), charts=True)]
     assert all(line.isprintable() for line in shown)

@@ -61,6 +61,7 @@ async def test_compression_is_skipped_for_old_versions_transfers_or_low_space(tm
     if why == "an old version":
         monkeypatch.setattr(KvMachine, "version", 1)
     async with running_member(tmp_path) as member:
+        member.node.driver.replica.writes.awaits_version = False
         older, newest = await two_snapshots(member)
         if why == "no room":
             monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: newest.size_bytes + older.size_bytes // 2)

@@ -7,7 +7,12 @@ import pytest
 from oarlock.peers.releases import PeerStatus
 from oarlock.runtime.startup.upgrade_check import explain_refusal
 
-OLD, PREVIOUS, HELD_AT_4 = PeerStatus("b", "0.6.0", 5), PeerStatus("c", "0.7.0", 5), PeerStatus("c", "0.7.0", 4, 5)
+
+def peer(release: str, cluster_version: int, state: str = "Participating") -> PeerStatus:
+    return PeerStatus("b", release, cluster_version, state)
+
+
+OLD, PREVIOUS = peer("0.6.0", 5), peer("0.7.0", 5)
 
 
 @pytest.mark.parametrize(
@@ -15,9 +20,9 @@ OLD, PREVIOUS, HELD_AT_4 = PeerStatus("b", "0.6.0", 5), PeerStatus("c", "0.7.0",
     [
         (5, [PREVIOUS, OLD], False, "b, which runs Oarlock 0.6.0"),
         (0, [OLD], False, "b, which runs Oarlock 0.6.0"),
-        (4, [], True, "cannot hold cluster version 4"),
-        (1, [], True, "cannot hold cluster version 1"),
-        (4, [HELD_AT_4], False, "cannot hold cluster version 4"),
+        (4, [], True, "cannot hold version 4"),
+        (1, [], True, "cannot hold version 1"),
+        (4, [peer("0.7.0", 4)], False, "release 0.7 still use version 4"),
     ],
 )
 def test_start_is_refused(stored, peers, holds, cause):
@@ -29,7 +34,9 @@ def test_start_is_refused(stored, peers, holds, cause):
     [
         pytest.param(5, [PREVIOUS], True, id="a held rolling upgrade"),
         pytest.param(2, [], False, id="an upgrade with a stop"),
-        pytest.param(2, [PeerStatus("b", "0.8.0", 5, 6)], True, id="an absent member returns to a held cluster"),
+        pytest.param(2, [peer("0.8.0", 5)], True, id="an absent member returns to a held cluster"),
+        pytest.param(2, [peer("0.8.0", 2)], False, id="another member has just started"),
+        pytest.param(5, [peer("0.6.0", 5, "Removed")], False, id="a removed member still runs"),
         pytest.param(0, [], True, id="a new held cluster"),
     ],
 )

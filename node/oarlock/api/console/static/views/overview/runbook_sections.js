@@ -150,7 +150,7 @@ export const SECTIONS = {
   oarlockrolloutstalled: {title: "OarlockRolloutStalled", blocks: [
     {"paragraph": ["The operator cannot complete a change of the spec. The members usually keep serving with their previous settings."]},
     {"code": "kubectl raft doctor NAME"},
-    {"paragraph": ["Correct the spec, or restore the previous one, for example with ", {"code": "helm rollback"}, ". The ", {"link": "condition reference", "target": "reference/conditions.md#reconciling-and-stalled"}, " explains the reasons. If the reason is ", {"code": "UpgradeNeedsStop"}, ", see ", {"link": "An upgrade needs a stop", "target": "#an-upgrade-needs-a-stop"}, "."]},
+    {"paragraph": ["Correct the spec, or restore the previous one, for example with ", {"code": "helm rollback"}, ". The ", {"link": "condition reference", "target": "reference/conditions.md#reconciling-and-stalled"}, " explains the reasons. If the reason is ", {"code": "UpgradeNeedsStop"}, ", see ", {"link": "An upgrade needs a stop", "target": "runbook.md#an-upgrade-needs-a-stop"}, "."]},
   ]},
   oarlockmigrationfailed: {title: "OarlockMigrationFailed", blocks: [
     {"paragraph": ["The leader cannot activate a new version of the custom state machine. The data is unchanged, but commands that need the new version fail with status 503. The traceback is in the leader's log."]},
