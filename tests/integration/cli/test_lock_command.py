@@ -68,7 +68,8 @@ def test_a_script_without_an_interpreter_line_runs_in_sh(bench: Bench) -> None:
         "lock LOCK --wait 0 --",
         "lock LOCK --ttl 5",
         "lock --json --ttl=5 -- LOCK",
-        "elect LOCK -1 --wait 9",
+        "elect LOCK host-1 --wait 9",
+        "elect --wait 9 -- LOCK -1",
     ],
 )
 def test_all_words_after_the_command_belong_to_the_command(bench: Bench, words: str) -> None:

@@ -39,8 +39,7 @@ async def common_leader(running: ProcessCluster, names: str) -> str:
 
 
 async def transfer(running: ProcessCluster, old: str, new: str) -> None:
-    leader, target = await statuses(running, old + new)
-    body = leader.transfer_request(target.node_id, TransferReason.UPDATE).model_dump(exclude_none=True)
+    body = {"target": (await running.status(new))["node_id"], "reason": TransferReason.UPDATE}
     (await running.http.post(f"{running.members[old].peer_url}/admin/transfer", json=body)).raise_for_status()
     assert await common_leader(running, "abc") == new
 

@@ -104,6 +104,7 @@ async def check_etcd_serves_old_data(running: ProcessCluster, written: dict[str,
     assert (await running.http.get(f"{running.members['a'].client_url}/v1/kv/old-a-a")).status_code == 404
 
 
+@pytest.mark.alone
 @pytest.mark.slow
 async def test_rolling_upgrade_and_downgrade_under_load_lose_no_writes(
     tmp_path: pathlib.Path, released: list[str]

@@ -14,12 +14,18 @@ from tests.integration.support import obstructed_member
 from tests.integration.support.commands import Shell
 from tests.integration.support.served_cluster import eventually, served_pair
 from tests.support.process_cluster import ProcessCluster, cluster
+from tests.support.releases import NEWEST, python
 
 from oarlock.machine.errors import StateDamaged
 from oarlock.runtime.errors import RequestError
 
 CURRENT = [sys.executable]
 CAUSE = "the volume is too small"
+
+
+@pytest.fixture(scope="module")
+def released(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
+    return python(NEWEST, tmp_path_factory.mktemp("released"))
 
 
 @dataclass
@@ -72,14 +78,9 @@ async def test_new_member_stays_a_learner_until_it_has_its_state(
         await pair.fails_with_cause("replace", pair.old_id, pair.new_url)
         assert (await pair.voters(), await pair.read("old")) == ({pair.old_id}, b"value")
         (marked,) = (await pair.running.status("old"))["configuration"]["learners"]
-        assert marked["promote"] == (earlier == "neither"), "only a leader that checks the state may decide alone"
-        if marked["promote"]:
-            pair.marker.unlink()
-            steps = [("promote", pair.new_id), ("remove", pair.old_id)]
-        else:
-            pair.marker.unlink()
-            steps = [("replace", pair.old_id, pair.new_url)]
-        for step in steps:
+        assert marked["promote"]
+        pair.marker.unlink()
+        for step in (("promote", pair.new_id), ("remove", pair.old_id)):
             code, text = await pair.member(*step)
             assert code == 0, text
         assert await pair.read("new") == b"value"

@@ -11,6 +11,7 @@ from time import monotonic
 import pytest
 from tests.support.counter_machine import CounterMachine
 from tests.support.node_control import settled, stop_housekeeping
+from tests.support.waiting import async_wait_until
 
 from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.metadata import REVISIONS
@@ -68,6 +69,7 @@ async def bootstrapped(node: Node, request_id: str = "r1") -> None:
     await until(node, "Idle")
     await node.bootstrap(request_id, "main", 1)
     await until(node, "Participating")
+    await async_wait_until(lambda: node.status().cluster_version == node.machine.version, "the cluster version")
 
 
 async def add(node: Node, name: bytes) -> int:
