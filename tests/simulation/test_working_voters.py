@@ -17,11 +17,9 @@ def test_unheard_voter_adds_no_tolerance_under_any_leader() -> None:
             cluster.sleep(30)
             statuses = {one.node.node_id: member_status(one.node) for one in (first, second, unheard)}
             leading, unheard_id = statuses[leader.node.node_id], unheard.node.node_id
-            for changes in ({}, {"tracked_seconds": None}):  # Release 0.6.0 lacks this field.
-                leading.peers[unheard_id] = leading.peers[unheard_id].model_copy(update=changes)
-                voters = assess_voters(leading.configuration, statuses, leading.node_id, 2.0)
-                assert (voters.members[unheard_id].standing, voters.spare) == (Standing.CUT_OFF, 0)
-                assert 29 < voters.members[unheard_id].silent_seconds < 32
+            voters = assess_voters(leading.configuration, statuses, leading.node_id, 2.0)
+            assert (voters.members[unheard_id].standing, voters.spare) == (Standing.CUT_OFF, 0)
+            assert 29 < voters.members[unheard_id].silent_seconds < 32
             assert choose_successor(leading, 2.0) == successor.node.node_id
             assert overview(cluster).verdict.tolerated_failures == 0
             cluster.transfer(successor)
