@@ -10,9 +10,10 @@ member's message, error code and HTTP status.
 
 from __future__ import annotations
 
+import asyncio
 import ssl
 from collections import OrderedDict
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from typing import TypeVar
@@ -38,6 +39,8 @@ _Response = TypeVar("_Response", bound=BaseModel)
 CONNECTED = "connection.connect_tcp.complete"  # httpcore reports this step before the TLS handshake.
 MAX_TLS_CLIENTS = 1000
 CLIENT_CERTIFICATE_DAYS = 2  # validity of the operator's client certificate, which is reissued every day
+POLL_SECONDS = 0.05
+IMPOSSIBLE_TOKEN = "quorum-check".ljust(129, "-")  # No token or user can have a name of more than 128 bytes.
 
 
 class MemberError(Exception):
@@ -72,6 +75,26 @@ class MemberClient:
         """Performs a linearizable read. It has its own timeout, because the timeout for clients may be shorter."""
         call = f"barrier?timeout_seconds={endpoint.timing.read_seconds}"
         return await self._call("GET", call, endpoint, admin_models.BarrierResponse)
+
+    async def watch_new_entry(self, leader: Endpoint) -> AsyncGenerator[tuple[int, admin_models.StatusResponse], None]:
+        """Appends a log entry, and repeatedly yields its index and the leader's status, until the read timeout.
+
+        The entry revokes a token that cannot exist, which changes nothing, and works with every state machine and on
+        a full disk. If a client's entry comes first, the index is that entry's. If the leader accepts no writes, the
+        index is that of its last entry, because a restart may be the repair.
+        """
+        last_index = (await self.status(leader)).last_index
+        try:
+            await self.revoke(leader, IMPOSSIBLE_TOKEN)
+        except MemberError as error:
+            if not error.status:  # After any response, the status shows whether the entry was appended.
+                raise
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + leader.timing.read_seconds
+        while loop.time() < deadline:
+            status = await self.status(leader)
+            yield min(last_index + 1, status.last_index), status
+            await asyncio.sleep(POLL_SECONDS)
 
     async def bootstrap(
         self, endpoint: Endpoint, request: admin_models.BootstrapRequest

@@ -87,6 +87,7 @@ class NodeStatus:
     scope: str | None = None
     copied_from: str | None = None
     duplicates: tuple[NodeId, ...] = ()
+    durable_index: int | None = None
     class_version_failure: str | None = None
     pending_class_version: int = 0
     failed_timers: int = 0
@@ -146,6 +147,7 @@ def status_of(lifecycle: Lifecycle) -> NodeStatus:
         applied_index=environment.applied.index if environment is not None else 0,
         last_index=log.last_index if log is not None else 0,
         last_term=log.last_term if log is not None else 0,
+        durable_index=core.durable_index if core is not None else None,
         placed=placed,
         configuration_committed=committed,
         state_hash=environment.state_hash if environment is not None else "",

@@ -481,6 +481,7 @@ class StatusResponse(_Response):
     applied_index: int
     last_index: int
     last_term: int
+    durable_index: int | None = None  # The last entry that is on this member's disk. It is None up to release 0.7.0.
     configuration: ConfigurationModel | None
     state_hash: str
     revision: int = 0

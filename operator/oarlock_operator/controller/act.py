@@ -14,7 +14,7 @@
 | Write the cluster tokens | The UID and resourceVersion. |
 | Record an operation, a rollout or a recovery | The resourceVersion of the RaftCluster. |
 | Recover or unfreeze | The members check each attempt's request ID. See safety rule 37 (quorum recovery). |
-| Evict a Ready Pod | The UID and the PodDisruptionBudget. |
+| Evict a Ready Pod | The UID and the PodDisruptionBudget. `quorum_check.py` runs before any Pod is removed. |
 | Delete a Pod that is not Ready | The UID and resourceVersion, which prove that it is still not Ready. |
 | Force-delete a terminating Pod | The UID. |
 """

@@ -24,7 +24,17 @@ from ..k8s.cluster_lease import ClusterLease
 from ..k8s.status_writes import apply_status
 from ..metrics import ACTION_LABELS
 from ..planner import action_descriptions, children, operation_record, plan, prerequisites
-from ..planner.actions import Action, Decision, ReconcileAuth, Recover, TakeSnapshot, Unfreeze, Wait, WriteOperation
+from ..planner.actions import (
+    Action,
+    Decision,
+    ReconcileAuth,
+    Recover,
+    RemovePod,
+    TakeSnapshot,
+    Unfreeze,
+    Wait,
+    WriteOperation,
+)
 from ..planner.drain import DrainTimer
 from ..planner.rules.auth import list_revocations
 from ..planner.secret_lifecycle import describe_lost_secrets
@@ -38,6 +48,7 @@ from .deadline import AFTER_ACTION, AFTER_EVENTS, AFTER_REVOCATIONS, AFTER_USER_
 from .eviction import ActionDeferred
 from .health_drainer import HealthDrainer
 from .observer import Freshness, Observation, ObserveArchiver, Observer
+from .quorum_check import confirm_quorum_without
 from .rollout_limiter import Claim, find_new_image, is_rolling_update
 
 log = structlog.get_logger(__name__)
@@ -264,6 +275,9 @@ class Reconciler:
                     return replace(planned, world=world), f"{action.node_id}: {action.why}"
                 if isinstance(action, ReconcileAuth):
                     return planned, await self._auth.perform(action, world, planned.diagnosis)
+                if isinstance(action, RemovePod):
+                    await confirm_quorum_without(action.pod, world, planned.diagnosis, members)
+                    self._check_lease()
                 return planned, await act.perform_action(action, world, kube, members)
         except TimeoutError:
             if isinstance(action, Recover | Unfreeze):

@@ -32,6 +32,11 @@ class Timing:
         return 2 * self.election_timeout_milliseconds / 1000
 
     @property
+    def recent_contact_seconds(self) -> float:
+        """The longest time for which a leader normally receives nothing from a healthy follower."""
+        return 3 * max(self.heartbeat_interval_milliseconds, DEFAULT_TIMING.heartbeat_interval_milliseconds) / 1000
+
+    @property
     def read_seconds(self) -> float:
         """The timeout for a status request or a barrier, which take one or two round trips."""
         return max(3.0, self.election_timeout_milliseconds / 2000)

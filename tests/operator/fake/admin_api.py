@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncGenerator
 from itertools import combinations
 from typing import TYPE_CHECKING
 
 from pydantic import BaseModel
 from tests.operator import oracles
-from tests.operator.fake import recovery, tls
+from tests.operator.fake import raft, recovery, tls
 from tests.operator.fake.auth import AccessCalls
 from tests.operator.fake.raft import Disk, Group
 
@@ -56,6 +57,14 @@ class FakeMembers(AccessCalls):
         group, disk = self._leader(endpoint)
         self.operator_view.barrier = (disk.node_id, group.term)
         return admin_models.BarrierResponse(index=group.index, term=group.term)
+
+    async def watch_new_entry(self, leader: Endpoint) -> AsyncGenerator[tuple[int, admin_models.StatusResponse], None]:
+        """Replication takes no time here, so there is only one report. It does not change the operator's view."""
+        await self.sim.before("new entry", "Member", leader.ip)
+        pod, disk = self._at(leader)
+        if (group := self.sim.groups.get(disk.cluster_id)) is not None and group.leader == disk.node_id:
+            raft.write(group, self.sim.logs(group), self.sim.up(group))
+        yield disk.log, status(self.sim, pod, disk)
 
     async def bootstrap(
         self, endpoint: Endpoint, request: admin_models.BootstrapRequest
@@ -290,6 +299,7 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
         commit_index=group.commit_index if group else 0,
         applied_index=min(group.commit_index, disk.log) if group else 0,
         last_index=disk.log,
+        durable_index=disk.log,
         last_term=group.term if group else 0,
         configuration=configuration,
         state_hash="",

@@ -29,7 +29,7 @@ from oarlock_operator.admin_client import MemberError
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.k8s.client import KubeError
 
-READS = ("get", "list", "status", "barrier")
+READS = ("get", "list", "status", "barrier", "new entry")  # The new entry of a quorum check changes nothing.
 KEPT_VERSIONS = 5  # the number of versions of each object that a stale read can return
 
 
