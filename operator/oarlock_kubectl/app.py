@@ -31,6 +31,7 @@ from oarlock.cli.output import (
 )
 from oarlock.cli.redaction import redacted
 from oarlock.cli.safe_text import table
+from oarlock.cluster.problems import LEADER_UNREACHABLE
 from oarlock.version import __version__
 from oarlock.wire.machine_summary import describe_machine
 from oarlock_kubectl.console.command import open_console
@@ -42,7 +43,7 @@ from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
 from oarlock_kubectl.list_backups import backups
 from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observe import find_cluster, observe_cluster
-from oarlock_kubectl.observed_state import ObservedCluster
+from oarlock_kubectl.observed_state import ObservedCluster, is_ready
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect, object_name
 from oarlock_kubectl.recover import detach, recover
 from oarlock_kubectl.render import find_machine, format_member_rows, render_tree, summarize_cluster, summarize_members
@@ -186,7 +187,7 @@ def list_members(
             f"kubectl raft doctor {observed.name}"
         )
     if observed.leader is None:
-        print_note("there is no leader, so this list may be stale. It comes from the member with the most recent log")
+        print_note("no leader responds, so this list may be stale. It comes from the member with the most recent log")
     print_result(
         json.dumps(summarize_members(observed), indent=2)
         if output is Output.JSON
@@ -220,6 +221,12 @@ def transfer(
         raise CommandError(f"{pod} is not the name of a member's Pod: expected CLUSTER-ORDINAL, such as three-1", USAGE)
     kubectl = connect(namespace, context, kubeconfig)
     observed = observe_cluster(kubectl, cluster)
+    if (unreachable := observed.unreachable_leader) is not None:
+        raise CommandError(
+            f"only the leader can transfer its leadership, but it does not respond. {unreachable.evidence} "
+            f"{LEADER_UNREACHABLE.on_kubernetes}",
+            reason="unreachable",
+        )
     if observed.leader is None:
         raise CommandError(
             f"{cluster} has no leader. To find the cause, run: kubectl raft doctor {cluster}", reason="no_leader"
@@ -230,11 +237,13 @@ def transfer(
             f"{pod} is not a voter of {cluster}. To list the voters, run: kubectl raft members {cluster}",
             reason="unknown_member",
         )
-    leader = observed.pod(names.member_name(observed.leader.node_id)) or observed.pods[0]
+    # The command finds the leader from any Pod. A Pod that is not Ready may have no kubelet that could run it.
+    preferred = (names.member_name(observed.leader.node_id), pod)
+    runner = max(observed.pods, key=lambda one: (is_ready(one), *(one["metadata"]["name"] == n for n in preferred)))
     seconds = observed.timing.transfer_seconds
     wait = f"--timeout={seconds:g}"
-    arguments = ("member", "transfer", target, TOKEN_FILE, f"--peer={own_url(leader)}", wait)
-    response = kubectl.member(leader["metadata"]["name"], *arguments, changes=True, seconds=seconds + 10)
+    arguments = ("member", "transfer", target, TOKEN_FILE, f"--peer={own_url(runner)}", wait)
+    response = kubectl.member(runner["metadata"]["name"], *arguments, changes=True, seconds=seconds + 10)
     print_note(f"{names.member_name(response['leader'])} is the leader in term {response['term']}")
     print_change("", response, output)
 

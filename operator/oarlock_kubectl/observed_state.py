@@ -24,6 +24,7 @@ from oarlock_operator.state.pod_status import (
     split_status,
 )
 from oarlock_operator.state.timing import Timing, slowest_timing, timing_of_pod
+from oarlock_operator.state.unreachable_leader import UnreachableLeader, find_unreachable_leader
 
 EXEC = "pods/exec"  # If this key is in `denied`, no member was queried.
 # The operator renews its Lease every few seconds, and releases the Lease when it exits.
@@ -124,6 +125,11 @@ class ObservedCluster:
         """
         leading = [status for status in self.statuses.values() if status.role is Role.LEADER]
         return max(leading, key=lambda status: status.term, default=None)
+
+    @cached_property
+    def unreachable_leader(self) -> UnreachableLeader | None:
+        """The leader that the followers report, if no member has responded as the leader."""
+        return find_unreachable_leader(self.statuses.values(), self.timing) if self.leader is None else None
 
     @cached_property
     def configuration(self) -> ConfigurationModel | None:

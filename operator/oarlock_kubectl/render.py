@@ -29,16 +29,17 @@ COLORS = {
 def summarize_cluster(observed: ObservedCluster) -> dict[str, Any]:
     """Returns the data that `status -o json` prints."""
     leader, operation, was_queried = observed.leader, observed.status.operation, EXEC not in observed.denied
+    known = leader or observed.unreachable_leader
     return {
         "name": observed.name,
         "namespace": observed.namespace,
         "cluster_id": (leader.cluster_id if leader else None) or observed.status.cluster_id or None,
-        "leader": names.member_name(leader.node_id)
-        if leader
+        "leader": names.member_name(known.node_id)
+        if known
         else None
         if was_queried
         else observed.status.leader or None,
-        "term": leader.term if leader else None if was_queried else observed.status.term,
+        "term": known.term if known else None if was_queried else observed.status.term,
         "failures_tolerated": count_tolerated_failures(observed),
         "paused": observed.paused,
         "machine": machine.model_dump() if (machine := find_machine(observed)) else None,
@@ -207,6 +208,8 @@ def _format_headline(observed: ObservedCluster, cluster_summary: dict[str, Any])
         parts.append("no leader" if observed.statuses else "no member responds")
     else:
         parts.append(f"{cluster_summary['leader']} is the leader in term {cluster_summary['term']}")
+        if observed.unreachable_leader is not None:
+            parts.append("but only its followers can reach it")
         if (more := cluster_summary["failures_tolerated"]) is not None:
             parts.append(f"can lose {more} more of its voters" if more > 0 else "cannot lose another voter")
     if observed.paused:
@@ -251,7 +254,7 @@ def summarize_members(observed: ObservedCluster) -> list[dict[str, Any]]:
     now = observed.configuration
     if now is None:
         return []
-    leader = observed.leader.node_id if observed.leader else None
+    leader = known.node_id if (known := observed.leader or observed.unreachable_leader) else None
     return [
         {
             "pod": names.member_name(member.id),

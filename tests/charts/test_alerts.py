@@ -303,6 +303,15 @@ CASES = {
         {None: {condition("Degraded", "SharedNode"): APPEARS}},
         {**CLUSTER, "reason": "SharedNode"},
     ),
+    "only the followers reach the leader": Case(
+        *("LeaderUnreachable", "warning", 5),
+        "Cluster shop/db has a leader with a quorum, but the operator has not reached that leader for 5 minutes.",
+        {
+            **gone(0),
+            None: {condition("Degraded", "LeaderUnreachable"): APPEARS, "oarlock_operator_cluster_available": GONE},
+        },
+        {**CLUSTER, "reason": "LeaderUnreachable"},
+    ),
     "a RaftUser is stalled": Case(
         *("ResourceStalled", "warning", 15),
         "The operator cannot apply RaftUser shop/web (SecretTaken).",

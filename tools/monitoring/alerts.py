@@ -179,6 +179,14 @@ ALERTS = (
         "A leader commits nothing, although writes are waiting.",
     ),
     Alert(
+        problems.LEADER_UNREACHABLE,
+        "warning",
+        5,
+        true_condition(f'kind="RaftCluster",type="Degraded",reason="{problems.LEADER_UNREACHABLE.reasons[0]}"'),
+        f"Cluster {CLUSTER} has a leader with a quorum, but the operator has not reached that leader for 5 minutes.",
+        "The followers have a leader that the operator cannot reach.",
+    ),
+    Alert(
         problems.LEADER_CHANGES,
         "warning",
         5,

@@ -28,6 +28,16 @@ groups:
           summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has a leader, but has committed no write for {{ $value | humanizeDuration }}."
           runbook_url: docs/runbook.md#oarlockcommitstalled
           description: "The cluster has a leader, but no majority of the voters stores its entries, so writes fail. On Kubernetes: Check the voters' volumes, and the MTU of the network between their Nodes. Keep every volume. On hosts: Check the voters' disks, and the MTU of the network between them. Keep every data directory."
+      - alert: OarlockLeaderUnreachable
+        expr: |-
+          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason="LeaderUnreachable"})
+            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason="LeaderUnreachable"}[3m])))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has a leader with a quorum, but the operator has not reached that leader for 5 minutes."
+          runbook_url: docs/runbook.md#oarlockleaderunreachable
+          description: "The followers have a leader that the operator cannot reach, so the operator neither repairs nor updates members. Restore the access to port 2380 of the leader's Pod. If that Pod was force-deleted and the other voters are a quorum, stop the leader's process on its Node, or power off that Node, so that they elect a new leader."
       - alert: OarlockLeaderChanges
         expr: |-
           ((clamp_min(max by (namespace, cluster) (label_replace(label_replace(max_over_time(oarlock_raft_term[10m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
@@ -383,8 +393,8 @@ groups:
           description: "A member holds back a new version of the custom state machine. On Kubernetes: To activate the version, remove spec.holdClassVersion. On hosts: To activate the version, restart the members without --hold-class-version."
       - alert: OarlockClusterDegraded
         expr: |-
-          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|QuorumUncertain|CommitStalled|MembersUnhealthy|MemberImpaired|NameLookupFailed|PeerUnreachable|StatesDiffer|StateDamaged|RepairChangedResults|DuplicateMember|DiskFull|CertificateExpires|CpuThrottled|SnapshotFailed|MigrationFailed|TablesRestricted|TimersFailed|PeriodicCommandFails|SlowDisk|RolledBack|StorageClassDiffers"})
-            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|QuorumUncertain|CommitStalled|MembersUnhealthy|MemberImpaired|NameLookupFailed|PeerUnreachable|StatesDiffer|StateDamaged|RepairChangedResults|DuplicateMember|DiskFull|CertificateExpires|CpuThrottled|SnapshotFailed|MigrationFailed|TablesRestricted|TimersFailed|PeriodicCommandFails|SlowDisk|RolledBack|StorageClassDiffers"}[3m])))
+          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|QuorumUncertain|CommitStalled|LeaderUnreachable|MembersUnhealthy|MemberImpaired|NameLookupFailed|PeerUnreachable|StatesDiffer|StateDamaged|RepairChangedResults|DuplicateMember|DiskFull|CertificateExpires|CpuThrottled|SnapshotFailed|MigrationFailed|TablesRestricted|TimersFailed|PeriodicCommandFails|SlowDisk|RolledBack|StorageClassDiffers"})
+            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|QuorumUncertain|CommitStalled|LeaderUnreachable|MembersUnhealthy|MemberImpaired|NameLookupFailed|PeerUnreachable|StatesDiffer|StateDamaged|RepairChangedResults|DuplicateMember|DiskFull|CertificateExpires|CpuThrottled|SnapshotFailed|MigrationFailed|TablesRestricted|TimersFailed|PeriodicCommandFails|SlowDisk|RolledBack|StorageClassDiffers"}[3m])))
         for: 30m
         labels: {severity: warning}
         annotations:

@@ -52,6 +52,16 @@ COMMIT_STALLED: Final = Problem(
     reasons=("CommitStalled",),
     findings=("CommitStalled",),
 )
+LEADER_UNREACHABLE: Final = Problem(
+    "leader_unreachable",
+    "warning",
+    "OarlockLeaderUnreachable",
+    "The followers have a leader that the operator cannot reach, so the operator neither repairs nor updates members.",
+    "Restore the access to port 2380 of the leader's Pod. If that Pod was force-deleted and the other voters are a "
+    "quorum, stop the leader's process on its Node, or power off that Node, so that they elect a new leader.",
+    reasons=("LeaderUnreachable",),
+    findings=("LeaderUnreachable",),
+)
 MEMBER_UNREACHABLE: Final = Problem(
     "member_unreachable",
     "warning",

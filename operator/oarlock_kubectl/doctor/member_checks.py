@@ -51,7 +51,7 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
     """
     configuration = observed.configuration
     voters = configuration.voter_ids if configuration is not None else observed.voters()
-    if observed.leader is not None or EXEC in observed.denied:
+    if observed.leader is not None or observed.unreachable_leader is not None or EXEC in observed.denied:
         return
     ready = [pod["metadata"]["name"] for pod in observed.pods if is_ready(pod)]
     if not observed.statuses and ready:  # Readiness does not show whether the cluster has a quorum.
@@ -119,6 +119,17 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
             or [format_kubectl(observed, f"logs {observed.name}-0 --since=10m")]
         ),
     )
+
+
+def check_unreachable_leader(observed: ObservedCluster) -> Iterator[Finding]:
+    if (leader := observed.unreachable_leader) is not None:
+        yield finding_for(
+            problems.LEADER_UNREACHABLE,
+            f"The leader {leader.name} is running, but only its followers can reach it.",
+            leader.evidence,
+            format_kubectl(observed, f"get events --field-selector=involvedObject.name={leader.name}"),
+            "kubectl get nodes",
+        )
 
 
 def find_disk_loss(observed: ObservedCluster, node_id: str) -> DiskLoss | None:

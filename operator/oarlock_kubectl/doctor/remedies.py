@@ -13,8 +13,9 @@ from collections.abc import Iterator
 from datetime import datetime
 
 from oarlock.cluster.quorum_size import quorum
+from oarlock.wire.voters import choose_successor
 from oarlock_kubectl.doctor.finding import format_kubectl, format_kubectl_raft
-from oarlock_kubectl.observed_state import ObservedCluster
+from oarlock_kubectl.observed_state import ObservedCluster, is_ready
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.status import NO_LASTING_EFFECT, REVERT_SPEC, Condition, RolloutStatus
@@ -49,6 +50,13 @@ def suggest_replacement(observed: ObservedCluster, pod: str, *, is_node_faulty: 
         return (f"{move}  # only if the Node cannot be repaired; replaces {pod} on another Node",)
     annotate = f"annotate raft/{observed.name} {names.REPLACE_ANNOTATION}={','.join(sorted({*listed, node_id}))}"
     return (format_kubectl(observed, f"{annotate} --overwrite  # only if {pod} cannot be repaired; discards its data"),)
+
+
+def suggest_transfer(observed: ObservedCluster) -> tuple[str, ...]:
+    """Returns the command that moves the leadership to a working voter with a Ready Pod, if there is one."""
+    ready = {id_ for id_ in observed.standings.working if is_ready(observed.pod(names.member_name(id_)))}
+    target = choose_successor(observed.leader, observed.timing.election_seconds, ready) if observed.leader else None
+    return (f"kubectl raft transfer {names.member_name(target)} -n {observed.namespace}",) if target else ()
 
 
 def suggest_more_memory(observed: ObservedCluster, pod: ReadOnlyManifest) -> str:
@@ -119,6 +127,8 @@ def _suggest_inspections(observed: ObservedCluster, condition: Condition) -> Ite
 
 def _suggest_fixes(observed: ObservedCluster, condition: Condition) -> Iterator[str]:
     status = observed.status
+    if condition.reason == "LeaderUnreachable":
+        yield from suggest_transfer(observed)
     if _has_reason(condition, "PodsRefused"):
         yield format_kubectl(observed, f'annotate statefulset {observed.name} retried="$(date +%s)" --overwrite')
     if _has_reason(condition, "RestoreFailed", "JobStalled", "Restoring", "FinalBackup"):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from oarlock.cluster.problems import CATALOG, COMMIT_STALLED
+from oarlock.cluster.problems import CATALOG, COMMIT_STALLED, LEADER_UNREACHABLE
 from oarlock_kubectl.doctor import (
     backup_and_user_checks,
     eviction_checks,
@@ -24,6 +24,7 @@ Check = Callable[[ObservedCluster], Iterator[Finding]]
 CHECKS: tuple[Check, ...] = (
     member_checks.check_duplicates,
     member_checks.check_restored,
+    member_checks.check_unreachable_leader,
     object_checks.check_nodes,
     object_checks.check_crashes,
     member_checks.check_partial_failures,
@@ -144,7 +145,7 @@ def _repeats_another(condition: Condition, conditions: tuple[Condition, ...]) ->
         sources: tuple[str, ...] = ("Available", "Progressing", "Degraded")
     elif condition.type == "Degraded" and condition.reason in ("RolledBack", "MigrationFailed"):
         sources = ("Progressing",)
-    elif condition.type == "Degraded" and condition.reason in COMMIT_STALLED.reasons:
+    elif condition.type == "Degraded" and condition.reason in (*COMMIT_STALLED.reasons, *LEADER_UNREACHABLE.reasons):
         sources = ("Available",)
     else:
         return False

@@ -53,6 +53,7 @@ from ..state.pod_status import (
 )
 from ..state.timing import timing_of_pod
 from ..state.tls_stage import stage_of_template
+from ..state.unreachable_leader import find_unreachable_leader
 from .warning_events import read_warnings
 
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
@@ -239,31 +240,36 @@ async def query_members(members: MemberClient, world: ObservedState) -> Observed
     ):
         world = replace(world, token=world.spare_token)
         observations = tuple(await asyncio.gather(*(query_status(pod) for pod in world.pods)))
-    leading = [
-        observation
-        for observation in observations
-        if observation.status is not None and observation.status.role is Role.LEADER
-    ]
+    return world.with_members(observations, await _prove_leader(members, world, observations))
+
+
+async def _prove_leader(
+    members: MemberClient, world: ObservedState, observations: tuple[MemberObservation, ...]
+) -> Barrier | None:
+    """Sends a barrier to the leader or, if the leader has not responded, to its followers."""
+    responses = [(seen.pod, seen.status) for seen in observations if seen.status is not None]
     bootstrap = world.cluster.status.bootstrap
     # After a quorum recovery, members of the old cluster may come back and report a higher term.
     if bootstrap is not None and bootstrap.recovered_from:
-        leading = [
-            observation
-            for observation in leading
-            if observation.status and observation.status.cluster_id == bootstrap.cluster_id
-        ]
-    barrier = None
-    if leading:
-        leader = max(leading, key=lambda observation: observation.status.term if observation.status else 0)
-        assert leader.status is not None
+        responses = [(pod, status) for pod, status in responses if status.cluster_id == bootstrap.cluster_id]
+    if leading := [(pod, status) for pod, status in responses if status.role is Role.LEADER]:
+        pod, status = max(leading, key=lambda response: response[1].term)
+        barrier, pods = Barrier(status.node_id, status.term), [pod]
+    elif unreachable := find_unreachable_leader([status for _, status in responses], world.timing):
+        barrier = Barrier(unreachable.node_id, unreachable.term)
+        pods = [pod for pod, status in responses if status.node_id in unreachable.followers]
+    else:
+        return None
+
+    async def passes(pod: Pod) -> bool:
+        """If the term is unchanged, the same member was the leader when the statuses were reported."""
         try:
-            response = await members.barrier(world.endpoint(leader.pod))
-            # If the term is unchanged, this member was the leader when it reported its configuration.
-            if response.term == leader.status.term:
-                barrier = Barrier(leader.status.node_id, response.term)
+            return (await members.barrier(world.endpoint(pod))).term == barrier.term
         except MemberError:
-            pass  # Without a barrier, the diagnosis reports no leader.
-    return world.with_members(observations, barrier)
+            return False  # Without a barrier, the diagnosis reports no leader.
+
+    # Each follower is tried, because any one of them may have a fault of its own.
+    return barrier if any(await asyncio.gather(*map(passes, pods))) else None
 
 
 async def _read_good_template(kube: Kube, cluster: Cluster, live: Manifest | None) -> Manifest | None:

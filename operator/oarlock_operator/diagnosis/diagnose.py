@@ -22,7 +22,8 @@ from oarlock.wire.voters import Assessment, Standing, Voters, assess_voters, cho
 
 from .. import names
 from ..state.disk_evidence import DiskLoss, is_quorum_lost
-from ..state.observed import MemberObservation, ObservedState, Pod, voters_of
+from ..state.observed import Barrier, MemberObservation, ObservedState, Pod, voters_of
+from ..state.unreachable_leader import UnreachableLeader, find_unreachable_leader
 from .copies import find_original, find_restored_voters
 from .disk_loss import find_disk_loss
 from .faults import Fault, find_faults, is_creation_rejected
@@ -60,6 +61,12 @@ class Diagnosis:
     restored: frozenset[str] = frozenset()  # voters on restored volumes, if only a quorum recovery can replace them
     faults: Mapping[int, Fault] = field(default_factory=dict)  # the lasting faults, by ordinal
     voter_ordinals: frozenset[int] = frozenset()
+    unreachable_leader: UnreachableLeader | None = None  # set instead of `leader` if a follower completed the barrier
+
+    @property
+    def has_quorum(self) -> bool:
+        """Whether a leader has proven its quorum, even if the operator cannot reach that leader."""
+        return self.leader is not None or self.unreachable_leader is not None
 
     @cached_property
     def participating(self) -> frozenset[str]:
@@ -123,6 +130,7 @@ def diagnose(world: ObservedState) -> Diagnosis:
         restored=find_restored_voters(world, configuration, frozenset(losses)),
         faults=find_faults(world, voters, has_leader=leader is not None),
         voter_ordinals=ordinals,
+        unreachable_leader=None if original else _find_unreachable_leader(world, cluster_id),
     )
 
 
@@ -213,6 +221,12 @@ def _find_leader(world: ObservedState, cluster_id: str) -> MemberObservation | N
         if same and status.role is Role.LEADER and status.cluster_id == cluster_id:
             return observation
     return None
+
+
+def _find_unreachable_leader(world: ObservedState, cluster_id: str) -> UnreachableLeader | None:
+    statuses = [status for _, status in iter_statuses(world) if status.cluster_id == cluster_id]
+    leader = find_unreachable_leader(statuses, world.timing)
+    return leader if leader is not None and world.barrier == Barrier(leader.node_id, leader.term) else None
 
 
 def _find_configuration(

@@ -15,6 +15,7 @@ from oarlock.wire.admin_models import State
 from .. import names
 from ..state.observed import KubeNode, ObservedState, Pod
 from ..state.pod_status import Crash, blames_volume
+from ..state.unreachable_leader import UnreachableLeader
 
 
 def explain_unreachable(world: ObservedState, ordinal: int) -> str:
@@ -78,6 +79,26 @@ def describe_operator_cut_off(world: ObservedState) -> str:
         f"{describe_unreachable(world)} If the requests get no response, check that no NetworkPolicy blocks port 2380 "
         "for the operator."
     )
+
+
+def describe_unreachable_leader(world: ObservedState, leader: UnreachableLeader) -> str:
+    """Returns what the followers know, why the operator cannot reach the leader and any others, and the remedy."""
+    ordinal = world.ordinal(leader.node_id)
+    seen = world.member_at(ordinal) if ordinal is not None else None
+    if seen is None:
+        why = "it runs without a Pod, as it does after a forced deletion"
+    elif seen.status is not None:
+        why = f"a different member now runs in Pod {leader.name}"
+    else:
+        why = explain_unreachable(world, seen.pod.ordinal)
+    others = (one.pod.ordinal for one in world.observations if one.status is None and one is not seen)
+    sentences = (
+        leader.evidence,
+        f"That leader has a quorum, but the operator cannot reach it: {why}.",
+        problems.LEADER_UNREACHABLE.on_kubernetes,
+        explain_absence(world, others),
+    )
+    return " ".join(filter(None, sentences))
 
 
 def describe_unready(world: ObservedState, pods: Sequence[Pod]) -> str:

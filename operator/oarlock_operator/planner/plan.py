@@ -7,7 +7,7 @@ A gate stops all later rules while it waits. The gates and the repairs that need
    happens until the cluster has a leader again.
 2. If the members report different cluster IDs, a user must choose which cluster to keep. If they run an old release, a
    user must upgrade them with a stop. Otherwise, the operator removes a Pod that has displaced a voter, and recreates
-   the outdated Pods of members that are not running.
+   the outdated Pods of members that are not running, unless the cluster has a leader that the operator cannot reach.
 3. If the cluster is a copy or runs on restored volumes, the operator waits until a user requests a recovery. If the
    cluster does not exist yet, the operator bootstraps it or adopts the cluster on the volumes.
 4. The remaining rules require a leader that has proven its quorum with a barrier, and a committed configuration.
@@ -37,6 +37,7 @@ from .. import names
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
 from ..diagnosis.faults import describe_endings
 from ..diagnosis.hibernation import is_resuming
+from ..diagnosis.pod_diagnostics import describe_unreachable_leader
 from ..state.observed import ObservedState
 from .actions import IDLE, Decision, TakeSnapshot, Wait, WriteTokens
 from .drain import with_drain
@@ -142,6 +143,14 @@ def _wait_while_split(world: ObservedState, diagnosis: Diagnosis) -> Decision | 
     )
 
 
+def _wait_while_leader_is_unreachable(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+    """The cluster has a quorum, and only its leader knows which members that quorum needs."""
+    if diagnosis.unreachable_leader is None:
+        return None
+    why = describe_unreachable_leader(world, diagnosis.unreachable_leader)
+    return Wait("LeaderUnreachable", f"No member is restarted, added or removed. {why}")
+
+
 def _wait_while_leaderless(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if diagnosis.leader is not None:
         return None
@@ -166,6 +175,7 @@ _FIRST_RULES: tuple[Rule, ...] = (
     _wait_while_split,
     wait_for_stop,
     make_room_for_voter,
+    _wait_while_leader_is_unreachable,
     repair_pods,
     await_request,
     bootstrap_cluster,

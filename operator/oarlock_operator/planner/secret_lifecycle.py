@@ -42,7 +42,7 @@ def replace_inherited_secrets(
     A cluster that has a leader is not treated as a copy. If such a cluster has Secrets from another cluster, a user
     must have put them there on purpose, and they are kept.
     """
-    if diagnosis.leader is not None:
+    if diagnosis.has_quorum:
         return []
     is_copy = bool(diagnosis.copied_from)
     steps: list[ReplaceToken | MakeCa | WriteCertificate] = []

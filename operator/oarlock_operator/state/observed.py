@@ -235,7 +235,8 @@ class MemberObservation:
 class Barrier:
     """Proof that the member `node_id` has a quorum.
 
-    That member completed a linearizable read after the operator had queried every member's status.
+    That member completed a linearizable read after the operator had queried every member's status. If the operator
+    cannot reach that member, one of its followers completed the read.
     """
 
     node_id: str

@@ -17,6 +17,7 @@ from ..diagnosis.pod_diagnostics import (
     advise_on_unreachable,
     describe_operator_cut_off,
     describe_unreachable,
+    describe_unreachable_leader,
     describe_unready,
     explain_unreachable,
 )
@@ -72,6 +73,14 @@ def _with_leader(world: ObservedState, diagnosis: Diagnosis, decision: Decision)
         remedy = "Resume the operator to recreate it." if world.cluster.paused else "The operator tries to recreate it."
         return Verdict(False, "ServiceMissing", f"Clients cannot connect, because the Service is missing. {remedy}")
     return Verdict(True, "QuorumHealthy", f"{leader.pod.name} is the leader and has a quorum.")
+
+
+def _leader_unreachable(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Verdict | None:
+    """The status is Unknown, because only the leader knows whether it commits writes."""
+    if diagnosis.unreachable_leader is None:
+        return None
+    why = describe_unreachable_leader(world, diagnosis.unreachable_leader)
+    return Verdict(None, "LeaderUnreachable", join(why, describe_full_disks(world, diagnosis)))
 
 
 def _planner_waits(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Verdict | None:
@@ -130,6 +139,7 @@ RULES: tuple[Rule, ...] = (
     _hibernated,
     _copied_or_restored,
     _with_leader,
+    _leader_unreachable,
     _only_operator_is_cut_off,
     _planner_waits,
     _only_corrupt_data,

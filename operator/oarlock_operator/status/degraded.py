@@ -24,6 +24,7 @@ from ..diagnosis.pod_diagnostics import (
     describe_crashes,
     describe_operator_cut_off,
     describe_unreachable,
+    describe_unreachable_leader,
     describe_unready,
     explain_absence,
 )
@@ -116,6 +117,14 @@ def _storage_rule(problem: Problem) -> Rule:
         return report(problem, *symptoms, describe_unreachable(world)) if symptoms else None
 
     return rule
+
+
+def _leader_unreachable(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
+    if diagnosis.unreachable_leader is None:
+        return None
+    why = describe_unreachable_leader(world, diagnosis.unreachable_leader)
+    causes = describe_full_disks(world, diagnosis), describe_partial_failures(world)
+    return Verdict(True, "LeaderUnreachable", join(why, *causes))
 
 
 def _no_leader(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
@@ -363,6 +372,7 @@ RULES: tuple[Rule, ...] = (
     _not_bootstrapped,
     _storage_rule(problems.STATE_DAMAGED),
     _storage_rule(problems.STORAGE_FAILED),
+    _leader_unreachable,
     _no_leader,
     _commit_stalled,
     _members_unhealthy,

@@ -54,8 +54,16 @@ class FakeMembers(AccessCalls):
     async def barrier(self, endpoint: Endpoint) -> admin_models.BarrierResponse:
         self.operator_view.barrier = None
         await self.sim.before("barrier", "Member", endpoint.ip)
-        group, disk = self._leader(endpoint)
-        self.operator_view.barrier = (disk.node_id, group.term)
+        pod, disk = self._at(endpoint)
+        group = self.sim.groups.get(disk.cluster_id)
+        if group is not None and group.leader not in ("", disk.node_id):  # A follower asks its leader.
+            up = self.sim.up(group)
+            is_hung = self.sim.impaired.get(pod["metadata"]["name"]) == "disk_hung"
+            if is_hung or not {disk.node_id, group.leader} <= up or not group.has_quorum(up):
+                raise MemberError("no quorum has confirmed the leader", "no_leader", 503)
+        else:
+            group, disk = self._leader(endpoint)
+            self.operator_view.barrier = (disk.node_id, group.term)
         return admin_models.BarrierResponse(index=group.index, term=group.term)
 
     async def watch_new_entry(self, leader: Endpoint) -> AsyncGenerator[tuple[int, admin_models.StatusResponse], None]:

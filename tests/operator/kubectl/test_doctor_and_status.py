@@ -108,6 +108,7 @@ NODE_LOST = replace(around(nodes=(node(0), SILENT_NODE, node(2))), statuses=away
 
 CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the evidence, and words of the remedy
     "two members away": (replace(HEALTHY, **NO_LEADER), "QuorumUncertain", f"describe pod {NAME}-1"),
+    "only the followers reach the leader": (replace(HEALTHY, statuses=away(0)), "LeaderUnreachable", "get nodes"),
     "a copy": (changed(status={"conditions": [condition("Degraded", "True", "Copied")]}), "Copied", "raft detach"),
     "restored volumes": (
         changed(status={"conditions": [condition("Degraded", "True", "VolumesRestored")]}),

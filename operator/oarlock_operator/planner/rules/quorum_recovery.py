@@ -35,6 +35,8 @@ from .rolling_update import format_timestamp, repair_pods
 
 def recover_quorum(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     decision = _plan_step(world, diagnosis)
+    if diagnosis.unreachable_leader is not None and isinstance(decision, Wait):
+        return None  # A later gate reports that leader, and no Pod may be repaired beside it.
     # Recreating a Pod with a corrected template may bring back the member that the recovery is waiting for.
     return (repair_pods(world, diagnosis) or decision) if isinstance(decision, Wait) else decision
 
@@ -64,12 +66,12 @@ def _plan_step(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
         if _is_frozen_by_operator(world):
             return _unfreeze_members(world, "the recovery request was removed")
         return WriteRecovery(None, cluster.resource_version, "the recovery was canceled")
-    if _has_quorum(world, diagnosis):
+    if diagnosis.unreachable_leader is not None or _has_quorum(world, diagnosis):
         if _is_frozen_by_operator(world):
             return _unfreeze_members(world, "a quorum is available again")
         return (
             _finish_recovery(world, recovery, "NotNeeded", "a quorum is available again")
-            if diagnosis.leader is not None
+            if diagnosis.has_quorum
             else None
         )
     return _wait_if_blocked(world, diagnosis) or Recover(recovery, f"the quorum of {recovery.cluster_id} is lost")
@@ -132,7 +134,7 @@ def _start_recovery(world: ObservedState, diagnosis: Diagnosis) -> Decision | No
     cluster, bootstrap = world.cluster, world.cluster.status.bootstrap
     lost = bootstrap.cluster_id if bootstrap is not None else ""
     suspect = bool(diagnosis.copied_from or diagnosis.restored)
-    if not lost and list_foreign_claims(world) and (suspect or diagnosis.leader is None):
+    if not lost and list_foreign_claims(world) and (suspect or not diagnosis.has_quorum):
         return _record_cluster_id(world, diagnosis)
     recovery = RecoveryStatus(
         request_id=f"{_format_request_prefix(world)}{cluster.resource_version}",
@@ -140,10 +142,12 @@ def _start_recovery(world: ObservedState, diagnosis: Diagnosis) -> Decision | No
         lost=tuple(sorted(id_ for id_ in diagnosis.losses if is_permanently_gone(world, id_))),
         started_time=format_timestamp(world.now),
     )
-    if not lost or (diagnosis.leader is not None and not suspect):
+    if not lost or (diagnosis.has_quorum and not suspect):
         return _finish_recovery(
             world, recovery, "NotNeeded", "the cluster has a quorum" if lost else "the cluster does not exist yet"
         )
+    if diagnosis.unreachable_leader is not None:
+        return None  # Even on restored volumes, a recovery could not freeze that leader.
     if find_successors(world, lost):
         return WriteRecovery(recovery, cluster.resource_version, f"cluster {lost} was already recovered manually")
     if diagnosis.verdict is ClusterHealth.DATA_LOST:

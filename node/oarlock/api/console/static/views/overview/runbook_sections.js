@@ -15,6 +15,11 @@ export const SECTIONS = {
     {"paragraph": [{"strong": "Keep every disk."}, " Writes resume as soon as a majority works."]},
     {"list": [["Bring back any member that is ", {"link": "down", "target": "#oarlockmemberdown"}, " or ", {"link": "impaired", "target": "#oarlockmemberimpaired"}, "."], ["If all disks hang, check the storage system that they share."], ["If no member reports a cause, check the MTU of the network between the members."]]},
   ]},
+  oarlockleaderunreachable: {title: "OarlockLeaderUnreachable", blocks: [
+    {"paragraph": ["The followers have a leader with a quorum, so the cluster may be serving clients normally. However, the operator cannot reach that leader, and does not restart, add or remove members. ", {"strong": "Do not recover the quorum."}, " Only the leader itself can transfer its leadership, so restarting a follower does not help."]},
+    {"code": "kubectl raft doctor NAME\nkubectl raft transfer NAME-1   # Name the Pod of a healthy follower."},
+    {"list": [["If the leader's Pod exists, allow the operator to reach its port 2380, or transfer the leadership."], ["If that Pod was force-deleted, its process still runs on the Node. Check that the other voters are a quorum. Then reconnect the Node to the API server, stop the process there, or power off the Node. The others elect a new leader."]]},
+  ]},
   oarlockleaderchanges: {title: "OarlockLeaderChanges", blocks: [
     {"paragraph": ["Find the ", {"code": "cause"}, " of each lost leader in the dashboard's panel \"Lost leaders by cause\", or in the logs:"]},
     {"code": "kubectl logs -l oarlock.dev/cluster=NAME --prefix --since=30m --tail=-1 | grep -E 'leader_lost|member_paused'\nkubectl top pod -l oarlock.dev/cluster=NAME\njournalctl -u oarlock --since=-30min | grep -E 'leader_lost|member_paused'"},
