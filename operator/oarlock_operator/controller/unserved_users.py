@@ -179,7 +179,7 @@ class UnservedUsersReconciler:
             await self._kube.apply(manifest, manager=names.STATUS_MANAGER, subresource="status")
         except KubeError as error:
             if error.status not in (404, 409):  # The RaftUser was deleted or changed in the meantime.
-                log.warning("users_not_told", user="/".join(user.key), why=str(error))
+                log.warning("users_not_told", namespace=user.key[0], user="/".join(user.key), why=str(error))
             return False
         return True
 
@@ -189,6 +189,7 @@ class UnservedUsersReconciler:
             live = await self._kube.get("v1", "Secret", *key)
             if live is not None and is_copy(live, user):
                 await self._kube.merge(build_detach_patch(live, cluster, generate_client_token(token_name(user))))
-                log.info("object_applied", what=f"gave the copied Secret {'/'.join(key)} a new endpoint and token")
+                what = f"gave the copied Secret {'/'.join(key)} a new endpoint and token"
+                log.info("object_applied", namespace=key[0], what=what)
         except KubeError as error:
-            log.warning("users_not_told", secret="/".join(key), why=str(error))
+            log.warning("users_not_told", namespace=key[0], secret="/".join(key), why=str(error))

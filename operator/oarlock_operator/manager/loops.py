@@ -9,6 +9,7 @@ Invariants:
 
 * No change is missed. Waking the loop sets a flag, and a reconcile clears that flag before it reads anything. A change
   that arrives during a reconcile therefore sets the flag again for the next reconcile.
+* Every line that a loop or one of its tasks logs has the loop's namespace.
 * Every reconcile has a timeout, and an error never ends a loop.
 * The liveness probe fails if a loop has not finished a reconcile for `STALE_SECONDS`. The wait for a slot of the
   `ReconcileLimiter` does not count, because a restart would only lengthen the queue.
@@ -185,7 +186,8 @@ class Loops:
 
     def _start(self, key: tuple[str, str], uid: str) -> None:
         loop = Loop(uid, self._make_reconciler(*key, uid), self._monotonic, self._rng, self._limiter)
-        loop.task = asyncio.create_task(loop.run(), name=f"cluster {'/'.join(key)}")
+        with structlog.contextvars.bound_contextvars(namespace=key[0]):  # A task copies the context at its creation.
+            loop.task = asyncio.create_task(loop.run(), name=f"cluster {'/'.join(key)}")
         loop.task.add_done_callback(lambda task: self._remove_loop(key, loop, task))
         self._loops[key] = loop
         self._on_count(len(self._loops))

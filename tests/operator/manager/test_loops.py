@@ -7,13 +7,15 @@ import random
 from typing import Any
 
 import pytest
+import structlog
+from structlog.testing import capture_logs
 from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
-from tests.operator.manager.support import LoopHarness
+from tests.operator.manager.support import LoopHarness, Passes, Still
 
 from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.k8s.cluster_lease import RENEW_SECONDS, ClusterLease
 from oarlock_operator.k8s.lease import DURATION_SECONDS
-from oarlock_operator.manager.loops import STALE_SECONDS
+from oarlock_operator.manager.loops import STALE_SECONDS, Loops
 
 
 class Slow(random.Random):
@@ -31,6 +33,30 @@ async def test_a_cluster_gets_one_loop_however_often_it_is_seen() -> None:
     assert len(harness.made) == 1
     assert harness.counts == [1]
     await harness.loops.stop()
+
+
+async def test_every_log_line_of_a_loop_and_its_tasks_has_the_namespace() -> None:
+    async def log_in_task() -> None:
+        structlog.get_logger().info("health_drain_started", cluster="db")
+
+    class Logging(Passes):
+        async def reconcile(self, *, woken: bool) -> float | None:
+            await asyncio.create_task(log_in_task())
+            return await super().reconcile(woken=woken)
+
+    made = {namespace: Logging(KubeError(500, "no"), 60.0) for namespace in ("shop", "bank")}
+    loops = Loops(lambda namespace, *_: made[namespace], monotonic=lambda: 0.0, rng=Still())
+    with capture_logs(processors=[structlog.contextvars.merge_contextvars]) as lines:
+        for namespace in made:
+            loops.cluster_seen(namespace, "db", f"uid-{namespace}", None)
+        for passes in made.values():
+            await passes.passed(2)
+        await loops.stop()
+        structlog.get_logger().info("operator_restarting")
+    assert {(line["event"], line.get("namespace")) for line in lines} == {
+        *((event, namespace) for event in ("health_drain_started", "reconcile_failed") for namespace in made),
+        ("operator_restarting", None),
+    }
 
 
 async def test_only_relevant_changes_wake_a_loop() -> None:
