@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import datetime
 
 from oarlock.cluster import problems
@@ -12,6 +13,7 @@ from oarlock_kubectl.doctor.remedies import (
     suggest_pod_deletion,
     suggest_replacement,
     suggest_revert,
+    suggest_transfer,
 )
 from oarlock_kubectl.observed_state import ObservedCluster, explain_pod_absence, is_ready
 from oarlock_operator import names
@@ -125,15 +127,18 @@ def check_nodes(observed: ObservedCluster) -> Iterator[Finding]:
     """Reports each member whose Node is not ready. No command that needs the Node's kubelet is suggested."""
     for pod in observed.pods:
         name = pod["metadata"]["name"]
-        if node := _find_unready_node(observed, pod):
-            yield finding_for(
-                problems.NODE_NOT_READY,
-                f"Node {node}, which runs {name}, is not ready.",
-                problems.NODE_NOT_READY.cause,
-                f"kubectl describe node {node}",
-                *suggest_replacement(observed, name),
-                f"kubectl delete node {node}  # only if it is permanently off",
-            )
+        if not (node := _find_node_if_unready(observed, pod)):
+            continue
+        what, describe = f"Node {node}, which runs {name}, is not ready.", f"kubectl describe node {node}"
+        if name not in observed.statuses:
+            delete = f"kubectl delete node {node}  # only if it is permanently off"
+            fixes = (*suggest_replacement(observed, name), delete)
+            yield finding_for(problems.NODE_NOT_READY, what, problems.NODE_NOT_READY.cause, describe, *fixes)
+            continue
+        why = "The member still responds, but the Service sends it no clients, and Kubernetes will evict its Pod."
+        transfer = suggest_transfer(observed) if observed.statuses[name] is observed.leader else ()
+        remedy = "Restore the Node's kubelet or its access to the API server. Do not force-delete the Pod or the Node."
+        yield replace(finding_for(problems.NODE_NOT_READY, what, why, describe, *transfer), remedy=remedy)
 
 
 def check_crashes(observed: ObservedCluster) -> Iterator[Finding]:
@@ -165,8 +170,11 @@ def explain_deeper_cause(observed: ObservedCluster, pod: ReadOnlyManifest | None
 
 
 def _find_unready_node(observed: ObservedCluster, pod: ReadOnlyManifest | None) -> str:
-    if pod is None or pod["metadata"]["name"] in observed.statuses:
-        return ""
+    """Returns the Pod's Node if that is not ready, and thereby explains why the member does not respond."""
+    return "" if pod is None or pod["metadata"]["name"] in observed.statuses else _find_node_if_unready(observed, pod)
+
+
+def _find_node_if_unready(observed: ObservedCluster, pod: ReadOnlyManifest) -> str:
     unready = {node["metadata"]["name"] for node in observed.surroundings.nodes if not is_ready(node)}
     return str(node) if (node := pod["spec"].get("nodeName")) in unready else ""
 

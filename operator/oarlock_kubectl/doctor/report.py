@@ -77,6 +77,7 @@ FINDINGS_BY_REASON: dict[str, tuple[str, ...]] = {
     **{reason: (reason,) for reason in ("AuthLeftEnabled", "VolumesRestored", "DataLost", "QuorumLost")},
     "MembersUnhealthy": ("MemberAway", "MemberImpaired", "NodeNotReady", "OutOfMemory", "MemberCrashed"),
     "MembersRestarted": ("OutOfMemory", "MemberCrashed"),
+    "PodsNotReady": ("NodeNotReady",),
     "PodCreationBlocked": ("VolumeTerminating",),
     "EvictionRefused": ("EvictionBlocked",),
     **dict.fromkeys(("WaitingForPods", "AwaitingBootstrap"), ("PodNotRunning", "OutOfMemory", "MemberCrashed")),

@@ -48,6 +48,7 @@ from ..state.pod_status import (
     find_member_crash,
     find_pull_error,
     find_start_time,
+    is_member_ready,
     parse_timestamp,
     split_status,
 )
@@ -286,8 +287,8 @@ async def _read_good_template(kube: Kube, cluster: Cluster, live: Manifest | Non
 async def read_surroundings(kube: Kube, world: ObservedState) -> Surroundings | None:
     """Reads warning events, the Pods that use each PVC, and the Nodes that hold the volumes of unreachable members.
 
-    Returns None if all members respond, no Pod is overdue, and no PVC is being deleted or replaced. Nodes and
-    PersistentVolumes are cluster-scoped. If the operator cannot read them, the result omits them, and its field
+    Returns None if all members respond, no Pod may have lost its Node, and no PVC is being deleted or replaced. Nodes
+    and PersistentVolumes are cluster-scoped. If the operator cannot read them, the result omits them, and its field
     `hidden` says why.
     """
     replicas = world.live_replicas or 0
@@ -295,7 +296,7 @@ async def read_surroundings(kube: Kube, world: ObservedState) -> Surroundings | 
     silent = [volume for volume in world.volumes if volume.ordinal < replicas and volume.ordinal not in answered]
     if (
         len(answered) >= replicas
-        and not any(pod.is_overdue(world.now) for pod in world.pods)
+        and not any(pod.may_have_lost_node(world.now) for pod in world.pods)
         and not any(
             volume.terminating or volume.is_discarded or needs_new_class(world, volume) for volume in world.volumes
         )
@@ -336,11 +337,11 @@ async def _read_mounts(kube: Kube, world: ObservedState) -> dict[str, tuple[str,
 
 
 async def _read_nodes(kube: Kube, world: ObservedState, known: list[KubeNode]) -> tuple[KubeNode, ...]:
-    """Returns the Nodes of the Pods that are overdue, or started but unreachable. `known` need not be read again."""
+    """Returns the Nodes of the Pods that stay unready or are unreachable. `known` need not be read again."""
     wanted = {
         seen.pod.node
         for seen in world.observations
-        if seen.pod.node and ((seen.status is None and not seen.pod.why) or seen.pod.is_overdue(world.now))
+        if seen.pod.node and ((seen.status is None and not seen.pod.why) or seen.pod.may_have_lost_node(world.now))
     }
     missing = sorted(wanted - {node.name for node in known})
     found = await asyncio.gather(*(kube.list("v1", "Node", "", fields=f"metadata.name={name}") for name in missing))
@@ -491,6 +492,7 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
         pull_error=find_pull_error(member),
         sidecar_crash=next(crashes, ""),
         unready_sidecar=describe_unready_sidecar(status) if "deletionTimestamp" not in meta else "",
+        is_member_ready=is_member_ready(status),
         tls_stage=stage_of_template(raw),
         scope=copies.scope_of_pod(raw, meta["name"]),
         initializing=_is_initializing(raw),

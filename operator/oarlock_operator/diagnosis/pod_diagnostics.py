@@ -170,11 +170,11 @@ def find_unready_node(world: ObservedState, ordinal: int) -> str:
 
 
 def list_nodes(world: ObservedState, ordinal: int) -> Sequence[KubeNode]:
-    """Returns the Node of an unreachable or overdue Pod, or else of its local volume, if that Node is known."""
+    """Returns the Node of an unreachable or unready Pod, or else of its local volume, if that Node is known."""
     surroundings, observation, volume = world.surroundings, world.member_at(ordinal), world.volume(ordinal)
     if surroundings is None or observation is None:
         return ()
-    if observation.status is not None and not observation.pod.is_overdue(world.now):
+    if observation.status is not None and not observation.pod.may_have_lost_node(world.now):
         return ()
     hosts = surroundings.hosts.get(volume.disk, ()) if volume is not None else ()
     return [node for node in surroundings.nodes if node.name == observation.pod.node] or hosts

@@ -111,6 +111,7 @@ class Pod:
     pull_error: str | None = None  # why the member's image cannot be pulled; empty if the cause is unknown
     sidecar_crash: str = ""  # how another container last crashed, and its name
     unready_sidecar: str = ""  # a clause about another container that keeps the Pod of a ready member unready
+    is_member_ready: bool = False  # the last result of the member's readiness probe, according to the kubelet
     tls_stage: TlsStage = TlsStage.PLAIN
     scope: str = ""  # the NAMESPACE/NAME of the cluster that the Pod's template was rendered for
     initializing: bool = False  # An init container has not finished. A backup tool may be filling the volume.
@@ -135,6 +136,10 @@ class Pod:
         if self.terminating:
             return now - self.deletion_due > RESTART_SECONDS
         return not self.ready and now - self.unready_since > RESTART_SECONDS
+
+    def may_have_lost_node(self, now: float) -> bool:
+        """When a Node stops reporting, Kubernetes marks its Pods as unready, but leaves their containers ready."""
+        return self.is_overdue(now) or (self.is_member_ready and not self.ready and not self.unready_sidecar)
 
 
 @dataclass(frozen=True, slots=True)

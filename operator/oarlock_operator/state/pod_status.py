@@ -101,12 +101,17 @@ def split_status(status: ReadOnlyManifest) -> tuple[ReadOnlyManifest, dict[str, 
     return own, {name: {**status, "containerStatuses": [sidecar]} for name, sidecar in containers.items()}
 
 
+def is_member_ready(status: ReadOnlyManifest) -> bool:
+    """Returns True if the kubelet last reported that the member passes its readiness probe."""
+    containers = split_status(status)[0].get("containerStatuses", ())
+    return bool(containers and containers[0].get("ready"))
+
+
 def describe_unready_sidecar(status: ReadOnlyManifest) -> str:
     """Returns a clause that names an unready sidecar, or an empty string unless the member's container is ready."""
-    member, sidecars = split_status(status)
-    containers = member.get("containerStatuses", ())
-    if not containers or not containers[0].get("ready"):
+    if not is_member_ready(status):
         return ""
+    _, sidecars = split_status(status)
     for name, sidecar in (sidecars | _split_unfinished_init_containers(status)).items():
         if not sidecar["containerStatuses"][0].get("ready"):
             return ": ".join(filter(None, (f"its container {name} is not ready", find_container_error(sidecar))))

@@ -27,6 +27,7 @@ from ..diagnosis.pod_diagnostics import (
     describe_unreachable_leader,
     describe_unready,
     explain_absence,
+    find_unready_node,
 )
 from ..diagnosis.storage_class import describe_progress, has_different_class
 from ..planner import certificates, pod_templates
@@ -252,7 +253,11 @@ def _sidecar_not_ready(world: ObservedState, diagnosis: Diagnosis) -> Verdict | 
 
 def _pods_not_ready(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
     ordinals = set(map(world.ordinal, _voters(diagnosis)))
-    pods = [pod for pod in world.pods if pod.ordinal in ordinals and pod.is_overdue(world.now)]
+    pods = [
+        pod
+        for pod in world.pods
+        if pod.ordinal in ordinals and (pod.is_overdue(world.now) or find_unready_node(world, pod.ordinal))
+    ]
     effect = "The Service sends no clients to an unready Pod."
     return Verdict(True, "PodsNotReady", join(describe_unready(world, pods), effect)) if pods else None
 

@@ -344,6 +344,13 @@ def test_doctor_allows_for_the_election_timeout(timeout: str, codes: list[str]) 
     assert [finding.code for finding in examine(replace(HEALTHY, pods=pods, statuses=away(peers=peers)))] == codes
 
 
+@pytest.mark.parametrize("leader", [0, 1])
+def test_doctor_reports_an_unready_node_whose_member_still_responds(leader: int) -> None:
+    (finding,) = examine(replace(NODE_LOST, statuses=away(leader=leader), query_errors={}))
+    assert (finding.code, finding.commands[0]) == ("NodeNotReady", "kubectl describe node node-1")
+    assert [command.split()[2] for command in finding.commands[1:]] == ["transfer"] * leader
+
+
 def test_doctor_finds_nothing_on_a_healthy_cluster() -> None:
     assert examine(HEALTHY) == []
     assert examine(paused(60)) == [], "a pause is no fault"

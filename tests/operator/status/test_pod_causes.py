@@ -75,6 +75,19 @@ async def test_stopped_kubelet_is_reported_although_its_member_participates(
     assert f"its Node {stopped} is not ready" in sim.messages
 
 
+@pytest.mark.parametrize("is_node_ready", [False, True])
+async def test_node_that_has_lost_the_api_server_is_reported_immediately(
+    sim: Observed, shapes: dict, monkeypatch: pytest.MonkeyPatch, is_node_ready: bool
+) -> None:
+    stopped, taint = sim.node_of(1), controllers._taint
+    if not is_node_ready:
+        monkeypatch.setattr(controllers, "_taint", lambda sim, node, off: taint(sim, node, off=node == stopped))
+    shapes[POD] = lambda it: unready(it) | {"containerStatuses": [RUNNING]}
+    await sim.wait(2)
+    assert health(sim) == (("False", "AllHealthy") if is_node_ready else ("True", "PodsNotReady"))
+    assert (f"its Node {stopped} is not ready" in sim.messages) is not is_node_ready
+
+
 @pytest.mark.parametrize("has_exited", [False, True])
 async def test_finalizer_that_holds_a_pod_is_named(sim: Observed, has_exited: bool) -> None:
     sim.stuck.add(POD)
