@@ -404,17 +404,7 @@ class Transport:
         it tries the listed address.
         """
         for node_id in {**handshake.known, **handshake.moved}:
-            peer = self._peers.get(node_id)
-            if peer is None or peer.outboxes or self._receives_from(node_id):
-                continue
-            ip = handshake.known.get(node_id, peer.addresses.ip)
-            has_moved = peer.addresses.ip != ip
-            peer.addresses.ip = ip
-            if node_id in handshake.moved:
-                has_moved |= peer.addresses.record_advertised(handshake.moved[node_id])
-            if has_moved:
-                for link in peer.links.values():
-                    link.retry_soon(moved=True)
+            self._try_address(node_id, handshake.known.get(node_id, ""), handshake.moved.get(node_id, ""))
         self._on_handshake(handshake)
 
     def addresses_of(self, peer: NodeId) -> list[DialAddress]:
@@ -465,11 +455,16 @@ class Transport:
 
         That is the case if the sender has this member's cluster ID, and also has either a different scope or this
         member's own node ID.
+
+        A peer that was away while this member replaced another still addresses the predecessor. This member then
+        connects to the sender's address, because the sender's name may resolve to its old address for a long time.
         """
         own = self.local_identity()
         of_this_cluster = bool(own.cluster_id) and handshake.cluster_id == own.cluster_id
         if of_this_cluster and (result is HandshakeResult.WRONG_SCOPE or is_duplicate(own, handshake)):
             self.duplicates.report(handshake)
+        elif of_this_cluster and result is HandshakeResult.WRONG_TARGET:
+            self._try_address(handshake.node_id, handshake.ip, handshake.peer_url)
         self._on_rejected(handshake)
 
     def open_outbox(self, handshake: Handshake, kind: StreamKind) -> Outbox:
@@ -535,6 +530,19 @@ class Transport:
         if peer is not None and peer.addresses.peer_url == member.peer_url:
             return peer.addresses
         return PeerAddresses(member.peer_url, peer.addresses.ip if peer is not None else "")
+
+    def _try_address(self, node_id: NodeId, ip: str, advertised_url: str) -> None:
+        """Records where a disconnected peer may be, and connects there. An empty value leaves the known value."""
+        peer = self._peers.get(node_id)
+        if peer is None or peer.outboxes or self._receives_from(node_id):
+            return
+        has_moved = ip not in ("", peer.addresses.ip)
+        peer.addresses.ip = ip or peer.addresses.ip
+        if advertised_url:
+            has_moved |= peer.addresses.record_advertised(advertised_url)
+        if has_moved:
+            for link in peer.links.values():
+                link.retry_soon(moved=True)
 
     def _sender_addresses(self, handshake: Handshake) -> list[DialAddress]:
         peer = self._peers.get(handshake.node_id)

@@ -378,6 +378,19 @@ async def test_moved_member_is_found_at_an_additional_peer_url() -> None:
             assert a.transport.counters.refused["wrong_target"], "c said that it was not meant"
 
 
+@pytest.mark.parametrize(
+    ("changes", "is_tried"), [({}, True), ({"cluster_id": "other.1"}, False), ({"scope": "other/db"}, False)]
+)
+async def test_address_in_a_handshake_for_a_predecessor_is_tried_only_within_the_cluster(changes, is_tried) -> None:
+    a, b = TestMember("a", scope="own/db"), TestMember("b", ip="127.0.0.9", scope="own/db", port=free_ports(1)[0])
+    async with running(a):
+        a.transport.set_peers([b.member])
+        handshake = b.handshake_to(TestMember("p"), HandshakeKind.CONTROL)
+        response = await ask(a, "/raft/stream?kind=control", msgspec.structs.replace(handshake, **changes))
+        assert response.status_code == 409
+        assert (a.transport.addresses_of(b.id)[0].connect_to == b.ip) is is_tried
+
+
 async def test_address_from_a_third_member_is_ignored_for_a_connected_peer() -> None:
     a, b, c = TestMember("a"), TestMember("b"), TestMember("c")
     async with running(a, b, c):
