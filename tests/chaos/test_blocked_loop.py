@@ -11,6 +11,9 @@ from tests.chaos.scenario import ChaosCluster
 from tests.chaos.syscalls import injected
 from tests.support.waiting import async_wait_until
 
+from oarlock.api.transport.http2.frames import PREFACE
+from oarlock.client import AsyncClient
+
 
 @contextlib.asynccontextmanager
 async def cluster_on_disks(root):
@@ -42,6 +45,20 @@ async def watching(member):
     writer.write(b"GET /v1/watch?key=k HTTP/1.1\r\nhost: member\r\n\r\n")
     assert b" 200 " in await reader.readline()
     return asyncio.create_task(until_closed())
+
+
+async def connecting(member):
+    """Starts a connection as gRPC does, and returns a task that ends with the server's first byte or with a close."""
+
+    async def first_byte():
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError):
+            return await reader.read(1)
+        return b""
+
+    address = urllib.parse.urlsplit(member.client_url)
+    reader, writer = await asyncio.open_connection(address.hostname, address.port)
+    writer.write(PREFACE)
+    return asyncio.create_task(first_byte())
 
 
 async def block(cluster, disk) -> None:
@@ -77,12 +94,18 @@ async def test_blocked_member_names_the_cause_and_disconnects_its_clients_once(t
             assert (await fresh.get(f"{member.peer_url}/admin/status")).status_code == 401
             status = (await fresh.get(f"{member.peer_url}/admin/status", headers=cluster.http.headers)).json()
         assert (status["state"], status["impairment"], status["role"]) == ("Lagging", "disk_hung", "follower")
+        assert await asyncio.wait_for(await connecting(member), 5) == b""
+        urls = [member.client_url, *(other.client_url for other in cluster.members.values() if other is not member)]
+        async with AsyncClient(urls) as client:
+            await client.put("moved", b"once")
+            assert (await client.get("moved")).version == 1
         await asyncio.sleep(1)
         assert await logged(cluster, name) == [False, True]
 
         disks[name].thaw()
         await cluster.participating(name)
         await put(cluster, name)
+        assert await asyncio.wait_for(await connecting(member), 5) != b""
         assert cluster.complaints() == []
 
 
@@ -97,8 +120,9 @@ async def test_clients_stay_connected_until_the_others_commit(tmp_path) -> None:
             with contextlib.suppress(httpx.TimeoutException):
                 await put(cluster, leader, 0.2)
             await async_wait_until(lambda: logged(cluster, blocked), seconds=15, interval=0.2)
-            assert not (await asyncio.wait([watch], timeout=2))[0]
-        await asyncio.wait_for(watch, 10)
+            connection = await connecting(cluster.members[blocked])
+            assert not (await asyncio.wait([watch, connection], timeout=2))[0]
+        await asyncio.wait_for(asyncio.gather(watch, connection), 10)
 
 
 async def test_pause_is_no_block(tmp_path) -> None:

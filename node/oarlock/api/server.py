@@ -165,7 +165,7 @@ class Servers:
         connections = servers[0][0].connections
         started = await cls(servers, ClientConnections(node, connections, limits.drain_seconds))._serve()
         if has_stand_in and (cpu_clock := system.thread_cpu_clock()) is not None:
-            started._stand_in = StandIn(node, connections, serve_copies, cpu_clock)
+            started._stand_in = StandIn(node, listeners.client, connections, serve_copies, cpu_clock)
         return started
 
     @classmethod

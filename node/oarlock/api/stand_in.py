@@ -1,11 +1,12 @@
 """Responds for a member whose event loop is blocked by its disk, and disconnects its clients if the others work.
 
 A thread runs a second event loop for as long as the block lasts. That loop serves the probes and `/admin/status` on
-copies of the listening sockets. New connections to the client port get no response, so gRPC clients avoid the member.
-An embedded member has no stand-in. See safety rule 58 (impaired members).
+copies of the listening sockets. An embedded member has no stand-in. See safety rule 58 (impaired members).
 
 * The member's loop can resume at any moment, so the thread uses only what that loop has copied for it.
 * The clients are disconnected at most once per block, because that fails their calls in progress.
+* New connections to the client port are closed unread, because some clients wait for a handshake without a time limit.
+  Unless the others are known to work, that starts only after `WAIT_SECONDS`, so that a brief stall fails no client.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import gc
 import os
 import socket
 import threading
-from collections.abc import Awaitable, Callable, Set
+from collections.abc import Awaitable, Callable, Iterator, Set
 from typing import Final, TypeAlias
 
 from pydantic import ValidationError
@@ -27,7 +28,9 @@ from oarlock.api.framework.middleware import RequireToken
 from oarlock.api.http.asgi import JSON, NO_STORE, App, Receive, Scope, Send, respond, respond_problem
 from oarlock.api.http.errors import ApiError
 from oarlock.api.overview.peer_poller import MAX_RESPONSE_BYTES
+from oarlock.api.transport.acceptor import ACCEPTS_PER_ITERATION
 from oarlock.api.transport.connections import Connection
+from oarlock.api.transport.http2.detection import WAIT_SECONDS
 from oarlock.base.event_logging import log
 from oarlock.peers.client import DialAddress, PeerClient, PeerUnreachable
 from oarlock.runtime.health.blocked_loop import SAMPLE_SECONDS, BlockDetector
@@ -36,6 +39,7 @@ from oarlock.runtime.node import Node
 from oarlock.wire.admin_models import Role, State, StatusResponse
 
 COPY_SECONDS: Final = 2.0
+POLL_SECONDS: Final = 0.05
 REASON: Final = "its disk hangs or its file system is frozen, which blocks all of its work"
 _HEADERS: Final = [NO_STORE, (b"connection", b"close")]  # The next request may find the member working again.
 
@@ -44,14 +48,20 @@ Serve: TypeAlias = Callable[[App, App], Awaitable[Callable[[], Awaitable[None]]]
 
 
 class StandIn:
-    """Create it on the member's event loop, whose thread `cpu_clock` measures. `clients` are the open connections."""
+    """Create it on the member's event loop, whose thread `cpu_clock` measures.
+
+    `listener` is the listening socket of the client port, and `clients` are its open connections.
+    """
 
     _timer: asyncio.Handle
 
-    def __init__(self, node: Node, clients: Set[Connection], serve: Serve, cpu_clock: int) -> None:
-        self._node, self._clients, self._serve = node, clients, serve
+    def __init__(
+        self, node: Node, listener: socket.socket, clients: Set[Connection], serve: Serve, cpu_clock: int
+    ) -> None:
+        self._node, self._listener, self._clients, self._serve = node, listener, clients, serve
         self._unit_seconds = max(1.0, node.settings.election_timeout_seconds)
-        self._detector, self._closed = BlockDetector(cpu_clock), threading.Event()
+        self._detector, self._closed = BlockDetector(node.loop, cpu_clock), threading.Event()
+        self._blocked_seconds = 0.0
         self._copying_listeners = threading.Lock()
         self._copy_state()
         node.clients.on_change.append(self._copy_soon)
@@ -84,7 +94,8 @@ class StandIn:
 
     def _watch(self) -> None:
         while not self._closed.wait(SAMPLE_SECONDS):
-            if self._detector.sample() >= ENTER_UNITS * self._unit_seconds:
+            self._blocked_seconds = self._detector.sample()
+            if self._blocked_seconds >= ENTER_UNITS * self._unit_seconds:
                 try:
                     asyncio.run(self._stand_in())
                 except Exception as error:
@@ -98,16 +109,23 @@ class StandIn:
             if self._closed.is_set():
                 return
             stop = await self._serve(peer_port, self._metrics_port)
-        tasks = [asyncio.create_task(work) for work in (self._move_clients(), _collect_garbage())]
+        others_work = asyncio.Event()
+        work = self._move_clients(others_work), self._close_new_connections(others_work), _collect_garbage()
+        tasks = [asyncio.create_task(one) for one in (*work, self._keep_sampling())]
         try:
-            while not self._detector.has_run():  # noqa: ASYNC110
-                await asyncio.sleep(SAMPLE_SECONDS / 5)
+            while self._is_blocked():  # noqa: ASYNC110
+                await asyncio.sleep(POLL_SECONDS)
         finally:
             for task in tasks:
                 task.cancel()
             if self._status.impairment is None:
                 log.info("member_impairment_ended")
             await stop()
+
+    async def _keep_sampling(self) -> None:
+        while self._blocked_seconds:
+            await asyncio.sleep(SAMPLE_SECONDS)
+            self._blocked_seconds = self._detector.sample()
 
     async def _metrics_port(self, scope: Scope, receive: Receive, send: Send) -> None:
         is_liveness = scope["path"] in ("/healthz/startup", "/healthz/live", "/livez")  # A restart would not help.
@@ -122,13 +140,14 @@ class StandIn:
                 send, ApiError("not_ready", f"this member cannot respond, because {REASON}"), _HEADERS
             )
 
-    async def _move_clients(self) -> None:
+    async def _move_clients(self, others_work: asyncio.Event) -> None:
         client = PeerClient(self._node.tokens, self._node.transport.client.tls_context)
         try:
             async with asyncio.TaskGroup() as group:
                 checks = [group.create_task(self._wait_for_commits(client, one)) for one in self._addresses]
                 if checks:
                     await asyncio.wait(checks, return_when=asyncio.FIRST_COMPLETED)
+                    others_work.set()
                     self._disconnect_clients()
                 for check in checks:
                     check.cancel()
@@ -154,8 +173,22 @@ class StandIn:
                     return
             await asyncio.sleep(SAMPLE_SECONDS)
 
+    async def _close_new_connections(self, others_work: asyncio.Event) -> None:
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(others_work.wait(), WAIT_SECONDS)
+        while True:
+            # The error usually means that no connection is waiting. A stopping member has closed the listener.
+            with contextlib.suppress(OSError, ValueError), _borrow(self._listener) as listener:
+                for _ in range(ACCEPTS_PER_ITERATION):
+                    if self._is_blocked():
+                        listener.accept()[0].close()
+            await asyncio.sleep(POLL_SECONDS)
+
+    def _is_blocked(self) -> bool:
+        return self._blocked_seconds > 0 and not self._detector.has_run()
+
     def _disconnect_clients(self) -> None:
-        if self._detector.has_run():
+        if not self._is_blocked():
             return
         connections = list(self._clients)
 
@@ -166,26 +199,30 @@ class StandIn:
 
         self._node.loop.call_soon_threadsafe(abort)
         for connection in connections:
-            with contextlib.suppress(OSError, ValueError, AttributeError):  # The connection is already closed.
-                shut_down(connection.output.transport)
+            with (
+                contextlib.suppress(OSError, ValueError, AttributeError),  # The connection is already closed.
+                _borrow(connection.output.transport.get_extra_info("socket")) as borrowed,
+            ):
+                borrowed.shutdown(socket.SHUT_RDWR)
         log.warning("member_impaired", cause=str(Impairment.DISK_HUNG), why=REASON, moves_clients=True)
 
 
-def shut_down(transport: asyncio.BaseTransport) -> None:
-    """Shuts a connection down from outside its event loop, which may close the descriptor at any moment.
+@contextlib.contextmanager
+def _borrow(original: socket.socket) -> Iterator[socket.socket]:
+    """Yields a copy of a socket that the member's loop may close at any moment. Raises OSError if it is closed.
 
-    This thread therefore uses its own copy. A socket gives up its number before the number can be reused, so the copy
-    belongs to the connection if the socket still has its number afterward.
+    A socket gives up its number before the number can be reused, so the copy belongs to the socket if the socket still
+    has its number afterward.
     """
-    original = transport.get_extra_info("socket")
     copy = os.dup(original.fileno())
     try:
-        if original.fileno() >= 0:
-            borrowed = socket.socket(fileno=copy)
-            try:
-                borrowed.shutdown(socket.SHUT_RDWR)
-            finally:
-                borrowed.detach()
+        if original.fileno() < 0:
+            raise OSError("the socket is closed")
+        borrowed = socket.socket(fileno=copy)
+        try:
+            yield borrowed
+        finally:
+            borrowed.detach()
     finally:
         os.close(copy)
 

@@ -275,12 +275,16 @@ def thread_cpu_clock() -> int | None:
     return None if clock_of is None else int(clock_of(threading.get_ident()))
 
 
-def waits_for_disk(native_thread_id: int) -> bool:
-    """Returns True if a thread of this process is in the kernel's state D, or False if that cannot be determined."""
+def thread_state(native_thread_id: int) -> tuple[str, int]:
+    """Returns the kernel's state of a thread of this process, and its number of major page faults.
+
+    The state is R for a runnable thread, D for a thread that waits for a disk, and empty if it cannot be determined.
+    """
     try:
-        return Path(f"/proc/self/task/{native_thread_id}/stat").read_bytes().rpartition(b")")[2].split()[0] == b"D"
+        fields = Path(f"/proc/self/task/{native_thread_id}/stat").read_bytes().rpartition(b")")[2].split()
     except OSError:  # For example, the process has no file descriptor left.
-        return False
+        return "", 0
+    return fields[0].decode(), int(fields[9])
 
 
 def evict(handle: int, length: int) -> None:
