@@ -2211,6 +2211,12 @@ spec:
                         the member runs.
                       format: int64
                       type: integer
+                    fault:
+                      description: 'The member''s lasting fault, if it has one: NodeNotReady,
+                        PodMissing, PodTerminating, Unschedulable, ImageNotPulled,
+                        NotRunning, ProcessBlocked, BlockedByDisk, Disabled, Impaired,
+                        StorageFailing or CutOff.'
+                      type: string
                     lastRestart:
                       default: ""
                       description: Cause and time of the container's last termination.

@@ -9,6 +9,7 @@ from __future__ import annotations
 import copy
 from collections.abc import Awaitable, Callable
 
+from tests.operator.fake import admin_api
 from tests.operator.fake.cluster import NAME, Sim
 
 from oarlock_operator import names
@@ -38,9 +39,16 @@ def impair(cause: str, *, is_unkillable: bool = False) -> Callable[[Sim, str], N
 
 
 def freeze_disk(sim: Sim, pod: str) -> None:
-    """Blocks the member's process, which then neither responds nor terminates. The fuzzer has its parts as faults."""
+    """Blocks the member's event loop. Its stand-in responds, but it neither votes, loads new files nor terminates."""
     sim.failing_volumes[pod] = sim.objects[CLAIM, f"data-{pod}"]["metadata"]["uid"]
-    for affected in (sim.down, sim.frozen, sim.stuck):
+    sim.frozen[pod] = admin_api.Freeze(sim.now, admin_api.status(sim, sim.pods()[pod], sim.disk_of(pod)))
+    sim.stuck.add(pod)
+
+
+def block_process(sim: Sim, pod: str) -> None:
+    """Blocks the whole process, which then neither responds nor terminates. The fuzzer has its parts as faults."""
+    sim.failing_volumes[pod] = sim.objects[CLAIM, f"data-{pod}"]["metadata"]["uid"]
+    for affected in (sim.down, sim.blocked, sim.stuck):
         affected.add(pod)
 
 
@@ -118,13 +126,14 @@ ROWS = {
     "scale-out beyond quota": sick_scale_out("quota"),
     "isolated learner": sick_scale_out("isolated"),
     "misspelled class": lambda sim, pod: use_class(sim, "typo"),
+    "frozen disk": freeze_disk,
 }
 
 
 def heal(sim: Sim) -> None:
     for affected in (sim.cut_off, sim.unheard, sim.hidden, sim.impaired, sim.failing_volumes, sim.stuck, sim.down):
         affected.clear()
-    for affected in (sim.out_of_memory, sim.unable_to_pull, sim.frozen, sim.policies):
+    for affected in (sim.out_of_memory, sim.unable_to_pull, sim.frozen, sim.blocked, sim.policies):
         affected.clear()
     for node in sim.node_names():
         sim.power_on(node)

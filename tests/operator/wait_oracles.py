@@ -70,7 +70,7 @@ class Facts:
         sim, name = self.sim, names.pod(NAME, ordinal)
         runs = ordinal in self.pods.keys() - self.stuck and sim.runs(name, self.pods[ordinal])
         is_unheard = name in sim.cut_off | sim.unheard and ordinal in self.voters | self.learners
-        return runs and not is_unheard and name not in (*sim.impaired, *sim.hidden)
+        return runs and not is_unheard and name not in (*sim.impaired, *sim.hidden, *sim.frozen)
 
     def is_updated(self, ordinal: int) -> bool:
         labels = self.pods[ordinal]["metadata"]["labels"]
@@ -168,6 +168,7 @@ def _check_class(facts: Facts) -> Iterator[Unfinished]:
         yield Unfinished("class change", "new member")
     else:
         hung = {*facts.sim.down, *(name for name, cause in facts.sim.impaired.items() if cause == "disk_hung")}
+        hung |= facts.sim.frozen.keys()
         movable = {
             n for n in facts.old_class & facts.voters - facts.stuck - facts.hidden if names.pod(NAME, n) not in hung
         }

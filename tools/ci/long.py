@@ -57,6 +57,7 @@ E2E = {  # These are pytest's arguments for each scenario. Each scenario gets it
     "evictions": ("tests/e2e/scenarios/evictions.py",),
     "impairments": ("tests/e2e/scenarios/impairments.py",),
     "sick members": ("tests/e2e/scenarios/sick_members.py",),
+    "frozen rotation": ("tests/e2e/scenarios/frozen_rotation.py",),
     "repairs": ("tests/e2e/scenarios/repairs.py",),
     "diagnosis": ("tests/e2e/scenarios/diagnosis.py",),
     "recovery": ("tests/e2e/scenarios/recovery.py",),

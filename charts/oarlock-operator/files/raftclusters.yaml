@@ -2114,6 +2114,11 @@ spec:
                       description: State that the member reports, such as Participating. The operator can also set this field
                         to Unreachable, Lost or Hibernated.
                       type: string
+                    fault:
+                      type: string
+                      description: 'The member''s lasting fault, if it has one: NodeNotReady, PodMissing, PodTerminating,
+                        Unschedulable, ImageNotPulled, NotRunning, ProcessBlocked, BlockedByDisk, Disabled, Impaired, StorageFailing
+                        or CutOff.'
                     catchUp:
                       enum:
                       - CaughtUp

@@ -36,7 +36,8 @@ from oarlock.peers.client import DialAddress, PeerClient, PeerUnreachable
 from oarlock.runtime.health.blocked_loop import SAMPLE_SECONDS, BlockDetector
 from oarlock.runtime.health.impairment import ENTER_UNITS, Impairment
 from oarlock.runtime.node import Node
-from oarlock.wire.admin_models import Role, State, StatusResponse
+from oarlock.wire.admin_models import FactsModel, Role, State, StatusResponse
+from oarlock.wire.facts import facts_of
 
 COPY_SECONDS: Final = 2.0
 POLL_SECONDS: Final = 0.05
@@ -134,7 +135,8 @@ class StandIn:
 
     async def _peer_port(self, scope: Scope, receive: Receive, send: Send) -> None:
         if (scope["method"], scope["path"]) == ("GET", "/admin/status"):
-            await respond(send, 200, [*_HEADERS, JSON], blocked_status(self._status).model_dump_json().encode())
+            status = blocked_status(self._status, self._blocked_seconds)
+            await respond(send, 200, [*_HEADERS, JSON], status.model_dump_json().encode())
         else:
             await respond_problem(
                 send, ApiError("not_ready", f"this member cannot respond, because {REASON}"), _HEADERS
@@ -234,9 +236,17 @@ async def _collect_garbage() -> None:
         await asyncio.sleep(COPY_SECONDS)
 
 
-def blocked_status(last: StatusResponse) -> StatusResponse:
-    """Returns the status of a blocked member. It claims no leadership and no contact, and offers no drain."""
-    changes = {"reason": REASON, "impairment": Impairment.DISK_HUNG.value, "role": Role.FOLLOWER, "peers": {}}
+def blocked_status(last: StatusResponse, blocked_seconds: float = 0.0) -> StatusResponse:
+    """Returns the status of a blocked member. It claims no leadership and no contact, and offers no drain.
+
+    Its measurements are dropped, so that they are not reported as further faults for as long as the block lasts.
+    """
+    disk = "failed" if facts_of(last).disk == "failed" else "hung"
+    facts = FactsModel(
+        can_vote=False, can_store=False, is_isolated=False, disk=disk, loop_blocked_seconds=blocked_seconds
+    )
+    changes = {"reason": REASON, "impairment": Impairment.DISK_HUNG.value, "role": Role.FOLLOWER, "facts": facts}
     unknown = dict.fromkeys(("leader", "leader_contact_age_seconds", "drain", "drain_owners", "peer_errors"))
+    dropped = {"peers": {}, "clock_skew_seconds": {}, "cpu_throttled_ratio": 0.0, "commit_stall_seconds": 0.0}
     state = State.LAGGING if last.state in (State.PARTICIPATING, State.ISOLATED) else last.state
-    return last.model_copy(update={"state": state, **changes, **unknown})
+    return last.model_copy(update={"state": state, **changes, **unknown, **dropped})

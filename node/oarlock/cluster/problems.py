@@ -15,6 +15,8 @@ from typing import Final, Literal
 Severity = Literal["critical", "warning", "notice"]
 """A problem is critical only if its alert can be. A notice does not affect the cluster's verdict."""
 
+SLOW_SYNC_SECONDS: Final = 0.5  # A disk whose typical sync takes longer is slow, however fast the other disks are.
+
 
 @dataclass(frozen=True, slots=True)
 class Problem:

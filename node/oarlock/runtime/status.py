@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from oarlock.cluster.problems import SLOW_SYNC_SECONDS
 from oarlock.cluster.remedies import CORRUPT_MEMBER, DISK_IS_FULL
 from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.peers.incoming import PeerError
@@ -14,7 +15,7 @@ from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import NodeId, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.driver import Driver
-from oarlock.runtime.health.impairment import REASONS
+from oarlock.runtime.health.impairment import REASONS, Impairment
 from oarlock.runtime.lifecycle.owner import Lifecycle
 from oarlock.runtime.lifecycle.participation import LAG_ENTRIES, Participation, State
 from oarlock.runtime.startup.log_summary import LogSummary
@@ -49,10 +50,21 @@ class StorageStatus:
 
 
 @dataclass(frozen=True, slots=True)
+class Facts:
+    """The causes behind the member's state. `FactsModel` in `oarlock.wire.admin_models` describes the fields."""
+
+    can_vote: bool
+    can_store: bool
+    is_isolated: bool
+    disk: str
+
+
+@dataclass(frozen=True, slots=True)
 class NodeStatus:
     state: State
     reason: str
     ready: bool
+    facts: Facts
     cluster_id: str | None
     node_id: NodeId
     name: str
@@ -131,6 +143,7 @@ def status_of(lifecycle: Lifecycle) -> NodeStatus:
         state=state,
         reason=reason,
         ready=is_ready(lifecycle),
+        facts=_facts(lifecycle, failure),
         cluster_id=identity.cluster_id,
         node_id=identity.node_id,
         name=identity.name,
@@ -206,6 +219,28 @@ def status_of(lifecycle: Lifecycle) -> NodeStatus:
     )
 
 
+def _facts(lifecycle: Lifecycle, failure: str | None) -> Facts:
+    state, driver = _state_without_impairment(lifecycle)[0], lifecycle.driver
+    lacks_means = driver is not None and (driver.replica.reports.low_on_space or bool(driver.state.integrity.damaged))
+    return Facts(
+        can_vote=state in (*_READY_STATES, "Lagging") and lifecycle.participation.failure is None,
+        can_store=failure is None and not (state == "Lagging" and lacks_means),
+        is_isolated=state == "Isolated",
+        disk=_disk(lifecycle.running_driver, failure),
+    )
+
+
+def _disk(running: Driver | None, failure: str | None) -> str:
+    if running is None:
+        return "ok" if failure is None else "unknown"
+    if failure is not None:
+        return "failed" if _lost_files(running) else "full" if running.data.log_tail.disk_full else "unknown"
+    if running.impairment.cause is Impairment.DISK_HUNG:
+        return "hung"
+    is_slow = running.impairment.cause is Impairment.DISK_SLOW or running.slowness.sync_seconds > SLOW_SYNC_SECONDS
+    return "slow" if is_slow else "ok"
+
+
 def _latest_configuration(core: Core | None, summary: LogSummary | None) -> tuple[PlacedConfiguration | None, bool]:
     """Returns the latest configuration, and whether it is committed."""
     if core is not None:
@@ -222,13 +257,19 @@ def _storage_failure(participation: Participation, driver: Driver | None) -> str
         return participation.log_summary.failure
     if participation.disabled is not None and participation.disabled.state != "Frozen":
         return participation.disabled.why
-    if driver is not None and driver.state.is_lost:
+    if driver is None:
+        return None
+    return _lost_files(driver) or (DISK_IS_FULL if driver.data.log_tail.disk_full else None)
+
+
+def _lost_files(driver: Driver) -> str | None:
+    if driver.state.is_lost:
         return "the state file was deleted or replaced, and the member has not written a new one yet; do not kill it"
-    if driver is not None and driver.data.log_tail.loss.includes_directory:
+    if driver.data.log_tail.loss.includes_directory:
         return f"the log was deleted, so this member will restart as Corrupt; do not kill it, but {CORRUPT_MEMBER}"
-    if driver is not None and driver.data.log_tail.loss.names:
+    if driver.data.log_tail.loss.names:
         return f"a file of the log was deleted; do not kill the member, and if this persists, {CORRUPT_MEMBER}"
-    return DISK_IS_FULL if driver is not None and driver.data.log_tail.disk_full else None
+    return None
 
 
 def _peers(driver: Driver, now: float) -> dict[NodeId, PeerReplicationStatus]:

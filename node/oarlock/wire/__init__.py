@@ -2,7 +2,7 @@
 
 The models cover the admin API, the status and token routes of the client port, the reports of the archiver, and the
 error body `Problem`. Start with `StatusResponse`. Conclusions that several programs must draw from a status in the same
-way are here too, such as `assess_voters` and `summarize_machine`. The bodies of the key-value routes are
+way are here too, such as `facts_of`, `assess_voters` and `summarize_machine`. The bodies of the key-value routes are
 defined next to their handlers in `oarlock.api.kv`.
 
 Invariants:

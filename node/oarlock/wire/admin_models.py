@@ -461,6 +461,17 @@ class KnownClusterModel(_Response):
     lost_node_id: str | None = None  # The Idle member's earlier node ID, if it has lost its data.
 
 
+class FactsModel(_Response):
+    """What a member knows about its own health, whatever its state is."""
+
+    can_vote: bool  # Whether it takes part in Raft. A learner does, and votes as soon as it is promoted.
+    can_store: bool  # False if its storage has failed, or if a block, damage or a lack of space keeps it behind.
+    is_isolated: bool  # Whether it is a voter that has had no contact with a leader for two election timeouts.
+    disk: str  # ok | slow | hung | full | failed, or unknown if the member has stopped using its disk.
+    # For how long its disk has blocked its event loop, or None. The other fields are then from before the block.
+    loop_blocked_seconds: float | None = None
+
+
 class StatusResponse(_Response):
     # Later fields have defaults, so that tools can identify and back up a member of any release.
     state: State
@@ -542,6 +553,7 @@ class StatusResponse(_Response):
     peer_errors: dict[str, PeerErrorModel] | None = None
     # Only the leader reports the replicated tables. The list is empty up to release 0.7.0.
     limits: list[LimitUsageModel] = []
+    facts: FactsModel | None = None  # Read it with `oarlock.wire.facts.facts_of`, because release 0.7.0 sends None.
 
     @property
     def has_lost_data(self) -> bool:

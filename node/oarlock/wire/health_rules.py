@@ -13,14 +13,11 @@ from typing import NamedTuple
 from oarlock.cluster import problems, shared_limits
 from oarlock.cluster.problems import Problem, Severity
 from oarlock.cluster.quorum_size import quorum
-from oarlock.cluster.remedies import DISK_IS_FULL
 from oarlock.wire.admin_models import LimitUsageModel, State, StatusResponse, name_of
+from oarlock.wire.facts import facts_of
 from oarlock.wire.machine_summary import describe_failed_timers, describe_restriction
 
-_STATES_WITH_STORAGE = (State.PARTICIPATING, State.LAGGING, State.ISOLATED, State.REPLAYING)
-"""In the other states, and on a failed member, `storage.failure` only repeats the reason for the member's state."""
-
-SLOW_SYNC_SECONDS = 0.5
+_RUNNING_STATES = (State.PARTICIPATING, State.LAGGING, State.ISOLATED, State.REPLAYING)
 THROTTLED_RATIO = 0.5
 _IMPAIRMENTS = {
     "disk_slow": "has a much slower disk than the other members",
@@ -63,12 +60,11 @@ def examine_storage(status: StatusResponse) -> Iterator[Symptom]:
     if storage.repair_alarm:
         summary = f"A repair of {name} may have undone acknowledged writes"
         yield Symptom(problems.REPAIR_CHANGED_RESULTS, member, summary, sentence(storage.repair_alarm))
-    has_failed = not storage.healthy and status.state in _STATES_WITH_STORAGE and not status.failed
-    is_full = has_failed and storage.failure in (None, DISK_IS_FULL)
-    if has_failed and not is_full:
+    disk = facts_of(status).disk
+    if disk == "failed":
         yield Symptom(problems.STORAGE_FAILED, member, f"{name} has a storage failure", sentence(storage.failure or ""))
-    if storage.low_on_space or is_full:
-        summary = f"{name} has a full disk" if is_full else f"{name} is low on disk space"
+    if storage.low_on_space or disk == "full":
+        summary = f"{name} has a full disk" if disk == "full" else f"{name} is low on disk space"
         yield Symptom(problems.DISK_FULL, member, summary, "")
 
 
@@ -146,7 +142,7 @@ def examine_partial_failures(statuses: Iterable[StatusResponse]) -> list[Symptom
     running = {
         status.node_id: status
         for status in sorted(statuses, key=lambda status: status.node_id)
-        if status.state in _STATES_WITH_STORAGE
+        if status.state in _RUNNING_STATES
     }
     symptoms = [symptom for status in running.values() for symptom in _examine_speed(status)]
     symptoms += [symptom for status in running.values() for symptom in _examine_clocks(status)]
@@ -155,16 +151,18 @@ def examine_partial_failures(statuses: Iterable[StatusResponse]) -> list[Symptom
 
 def has_slow_disk(status: StatusResponse) -> bool:
     """Returns True if the member's disk hangs, is much slower than the others, or is slow by any standard."""
-    return status.impairment in ("disk_slow", "disk_hung") or status.sync_seconds > SLOW_SYNC_SECONDS
+    return facts_of(status).disk in ("slow", "hung")
 
 
 def _examine_speed(status: StatusResponse) -> Iterator[Symptom]:
-    member, name = status.node_id, status.name
+    member, name, facts = status.node_id, status.name, facts_of(status)
     if status.impairment:
         summary = f"{name} {_IMPAIRMENTS.get(status.impairment, f'is impaired ({status.impairment})')}"
         detail = "Check the MTU of its network." if status.impairment == "not_receiving" else ""
+        if facts.loop_blocked_seconds is not None:
+            detail = "The disk blocks all of the member's work, as a frozen file system does."
         yield Symptom(problems.MEMBER_IMPAIRED, member, summary, detail)
-    elif status.sync_seconds > SLOW_SYNC_SECONDS:
+    elif facts.disk == "slow":
         yield Symptom(problems.SLOW_SYNCS, member, f"{name} has a slow disk", "")
     if status.cpu_throttled_ratio > THROTTLED_RATIO and status.state is not State.REPLAYING:
         yield Symptom(problems.CPU_THROTTLED, member, f"{name} is throttled by its CPU limit", "")

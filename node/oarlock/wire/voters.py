@@ -14,20 +14,21 @@ from enum import Enum, auto
 from oarlock.cluster.quorum_size import spare_voters
 from oarlock.cluster.transfer_target import choose_transfer_target
 from oarlock.wire.admin_models import ConfigurationModel, PeerModel, Role, State, StatusResponse
+from oarlock.wire.facts import facts_of
 from oarlock.wire.serving import is_intact
 
-_VOTING_STATES = (State.PARTICIPATING, State.ISOLATED, State.LAGGING)
 _PASSING_STATES = (State.REPLAYING, State.DRAINING)
 
 
 class Standing(Enum):
-    """Only a `WORKING` voter counts before a disruptive step. The others may still vote, unless they are `DISABLED`."""
+    """Only a `WORKING` voter counts before a disruptive step. Most of the others may still vote."""
 
     WORKING = auto()  # It participates, follows the leader, has a healthy disk, and the leader hears it.
     UNCONFIRMED = auto()  # It reports no problem, but there is no leader, or a new leader has not heard it yet.
     HIDDEN = auto()  # The leader hears it, but the observer has no status from it.
     STARTING = auto()  # It is replaying its log, catching up or stopping. A healthy learner has this standing.
     IMPAIRED = auto()  # It is slow or hung. See safety rule 58 (impaired members).
+    BLOCKED = auto()  # Its disk blocks its event loop, so it cannot vote, and only its stand-in responds.
     FAILING = auto()  # Its storage is full, damaged or incomplete, so a restart could lose its data.
     CUT_OFF = auto()  # It responds to the observer, but has lost contact with the leader in at least one direction.
     SILENT = auto()  # Neither the observer nor the leader hears it.
@@ -74,16 +75,9 @@ class Voters:
         return min((spare_voters(len(half), available=len(half & {*available})) for half in self.halves), default=-1)
 
 
-def can_vote(status: StatusResponse) -> bool:
-    return status.state in _VOTING_STATES and not status.failed
-
-
 def is_isolated(status: StatusResponse, contact_seconds: float) -> bool:
     """Returns True if the member has no contact with a leader. An impaired member then still reports Lagging."""
-    if not status.impairment:
-        return status.state is State.ISOLATED
-    age = status.leader_contact_age_seconds
-    return status.state is State.LAGGING and (age is None or age > contact_seconds)
+    return facts_of(status, contact_seconds).is_isolated
 
 
 def assess_voters(
@@ -115,12 +109,17 @@ def _assess(
     if status is None and not is_heard:
         return Assessment(Standing.SILENT, "it does not respond", silent)
     if status is not None:
+        facts = facts_of(status, limit)
+        if facts.loop_blocked_seconds is not None:  # This also explains why the leader does not hear the member.
+            if facts.disk == "failed":
+                return Assessment(Standing.FAILING, "its storage has failed", silent)
+            return Assessment(Standing.BLOCKED, "its disk hangs or its file system is frozen", silent)
         # A new learner is Idle until the leader has reached it.
-        if status.failed or status.state not in (*_VOTING_STATES, *_PASSING_STATES, State.IDLE):
+        if not facts.can_vote and status.state not in (*_PASSING_STATES, State.IDLE):
             return Assessment(Standing.DISABLED, "it has failed" if status.failed else f"it is {status.state}", silent)
         if not status.storage.healthy:
             return Assessment(Standing.FAILING, "its storage has failed", silent)
-        if is_isolated(status, limit):
+        if facts.is_isolated:
             return Assessment(Standing.CUT_OFF, "it is Isolated", max(silent, status.leader_contact_age_seconds or 0))
         if silent > limit and status.state not in _PASSING_STATES:
             return Assessment(Standing.CUT_OFF, "the leader receives nothing from it", silent)
@@ -129,7 +128,7 @@ def _assess(
         return Assessment(Standing.IMPAIRED, "it is impaired", silent)
     if status is None:
         return Assessment(Standing.HIDDEN, "it responds only to the leader", silent)
-    if status.state is State.LAGGING and (status.storage.low_on_space or not is_intact(status)):
+    if not facts.can_store:
         return Assessment(
             Standing.FAILING, f"its {'disk is full' if is_intact(status) else 'state is damaged'}", silent
         )

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from oarlock.cluster import problems
 from oarlock.cluster.quorum_size import quorum
 from oarlock.wire.admin_models import State, StatusResponse
+from oarlock.wire.facts import facts_of, is_blocked
 from oarlock.wire.health_rules import (
     examine_commits,
     examine_duplicates,
@@ -25,7 +25,7 @@ from oarlock_kubectl.doctor.remedies import suggest_replacement
 from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, explain_pod_absence, is_ready
 from oarlock_operator import names
-from oarlock_operator.api.status import BLOCKED
+from oarlock_operator.api.status import BLOCKED, BLOCKED_BY_DISK, PROCESS_BLOCKED
 from oarlock_operator.remedies import format_expansion_command
 from oarlock_operator.state.disk_evidence import (
     ONLY_CORRUPT_DATA,
@@ -40,6 +40,8 @@ from oarlock_operator.state.pod_status import RESTART_SECONDS, find_start_time
 
 CONTACT_SECONDS = 10.0  # A shorter silence is not reported, however short the election timeout is.
 EXPIRY_WARNING = timedelta(days=14)
+# Only the operator connects to a member's port itself, and remembers what the member reported before a rotation.
+_BLOCKS = {PROCESS_BLOCKED: BLOCKED, BLOCKED_BY_DISK: "its disk hangs or its file system is frozen"}
 
 
 def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
@@ -161,11 +163,7 @@ def _explain_absence(observed: ObservedCluster, node_id: str) -> str:
     pod = names.member_name(node_id)
     status = observed.statuses.get(pod)
     if status is not None:
-        return (
-            ""
-            if status.state in (State.PARTICIPATING, State.LAGGING, State.ISOLATED)
-            else f"{status.state.value}. {status.reason}"
-        )
+        return "" if facts_of(status).can_vote else f"{status.state.value}. {status.reason}"
     if "pods" in observed.denied:
         return "it does not respond"
     cause = explain_deeper_cause(observed, observed.pod(pod)) or explain_pod_absence(observed.pod(pod))
@@ -202,8 +200,10 @@ def check_contact(observed: ObservedCluster) -> Iterator[Finding]:
             continue  # The check of the Nodes or of the crashes reports this member.
         elif status is None:
             why, fixes = _explain_absence(observed, node_id), suggest_replacement(observed, pod)
-            if _is_blocked(observed, pod):
-                problem, why = problems.MEMBER_BLOCKED, f"the operator reports that {BLOCKED}"
+            if block := _explain_block(observed, node_id):
+                problem, why = problems.MEMBER_BLOCKED, f"the operator reports that {block}"
+        elif is_blocked(status):
+            continue  # The check of the partial failures reports this member.
         elif is_voter and (why := _explain_absence(observed, node_id)):
             pass
         elif why := _explain_isolation(observed, node_id, status):
@@ -217,10 +217,9 @@ def check_contact(observed: ObservedCluster) -> Iterator[Finding]:
         yield finding_for(problem, what, why, *inspections, *fixes)
 
 
-def _is_blocked(observed: ObservedCluster, pod: str) -> bool:
-    """Only the operator connects to a member's port itself, so only it can tell."""
-    cause = rf"\b{re.escape(pod)} is unreachable: [^.]*{BLOCKED}"
-    return observed.managed and any(re.search(cause, condition.message) for condition in observed.status.conditions)
+def _explain_block(observed: ObservedCluster, node_id: str) -> str:
+    fault = next((member.fault for member in observed.status.members if member.node_id == node_id), None)
+    return _BLOCKS.get(fault or "", "") if observed.managed else ""
 
 
 def _explain_isolation(observed: ObservedCluster, node_id: str, status: StatusResponse) -> str:

@@ -17,7 +17,7 @@ from oarlock_kubectl.doctor.finding import Finding
 from oarlock_kubectl.doctor.remedies import suggest_remedies
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator.api.archive import ARCHIVING
-from oarlock_operator.api.status import PLANNED_RESTART, WAIT_ENDS, Condition
+from oarlock_operator.api.status import BLOCKED_BY_DISK, PLANNED_RESTART, PROCESS_BLOCKED, WAIT_ENDS, Condition
 
 Check = Callable[[ObservedCluster], Iterator[Finding]]
 
@@ -97,7 +97,8 @@ def examine(observed: ObservedCluster) -> list[Finding]:
     if observed.managed and (degraded := observed.condition("Degraded")) and degraded.reason == PLANNED_RESTART:
         findings = [finding for finding in findings if finding.code not in ("MemberAway", "PodNotRunning")]
     codes = {finding.code for finding in findings}
-    if observed.query_errors:  # The operator may know the cause from a member that did not respond here.
+    blocked = {member.pod for member in observed.status.members if member.fault in (BLOCKED_BY_DISK, PROCESS_BLOCKED)}
+    if observed.query_errors.keys() - blocked:  # The operator may know why a member did not respond here.
         codes -= {"MemberAway", "QuorumUncertain"}
     findings += _check_conditions(observed, codes)
     findings.sort(key=lambda finding: finding.code == "NotAsked")

@@ -28,6 +28,10 @@ NO_LASTING_EFFECT = "no lasting effect"
 BLOCKED = "its process is blocked, because it accepts connections but does not respond"
 REVERT_SPEC = "correct the spec or revert it"  # Progressing contains this text if an update may have broken a member.
 
+# These values of `status.members[].fault` are read outside `diagnosis/faults.py`, which defines the others.
+BLOCKED_BY_DISK = "BlockedByDisk"
+PROCESS_BLOCKED = "ProcessBlocked"
+
 
 class CatchUp(StrEnum):
     CAUGHT_UP = "CaughtUp"
@@ -83,6 +87,14 @@ class MemberStatus(Model):
         description="State that the member reports, such as Participating. The operator can also set this field to "
         "Unreachable, Lost or Hibernated."
     )
+    fault: Annotated[
+        str | None,
+        Field(
+            description="The member's lasting fault, if it has one: NodeNotReady, PodMissing, PodTerminating, "
+            "Unschedulable, ImageNotPulled, NotRunning, ProcessBlocked, BlockedByDisk, Disabled, Impaired, "
+            "StorageFailing or CutOff."
+        ),
+    ] = None
     catch_up: CatchUp = Field(
         default=CatchUp.UNKNOWN, description="Replication progress of the member, as reported by the leader."
     )

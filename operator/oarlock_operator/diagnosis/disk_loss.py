@@ -10,15 +10,15 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from oarlock.cluster import problems
 from oarlock.wire.admin_models import State
-from oarlock.wire.health_rules import examine_storage, has_slow_disk
+from oarlock.wire.facts import facts_of
+from oarlock.wire.health_rules import has_slow_disk
 
 from .. import names
 from ..api.base import Manifest
 from ..state.disk_evidence import DiskEvidence, DiskLoss, prove_disk_loss
 from ..state.observed import MemberObservation, ObservedState, Pod, Volume
-from .pod_diagnostics import find_unready_node
+from .pod_diagnostics import find_unready_node, is_locked_out
 from .storage_class import needs_new_class
 
 NODE_NAME = "metadata.name"
@@ -108,14 +108,15 @@ def must_discard(world: ObservedState, volume: Volume) -> bool:
         return False
     if volume.is_discarded or seen is None:
         return volume.is_discarded
-    return has_bad_disk(seen) or (seen.status is None and bool(find_unready_node(world, volume.ordinal)))
+    is_on_dead_node = seen.status is None and bool(find_unready_node(world, volume.ordinal))
+    return has_bad_disk(seen) or is_on_dead_node or is_locked_out(world, seen)
 
 
 def has_bad_disk(seen: MemberObservation) -> bool:
     """Returns True if the member's disk is slow, hung or failing. A full disk does not count."""
     if seen.status is None:
         return seen.is_blocked and not seen.pod.ready
-    has_failed = any(symptom.problem is problems.STORAGE_FAILED for symptom in examine_storage(seen.status))
+    has_failed = facts_of(seen.status).disk == "failed"
     return has_failed or has_slow_disk(seen.status)
 
 

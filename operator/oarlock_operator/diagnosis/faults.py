@@ -9,18 +9,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
 
+from oarlock.wire.facts import is_blocked
 from oarlock.wire.voters import Assessment, Standing, Voters
 
 from .. import names
-from ..api.status import WAIT_ENDS
+from ..api.status import BLOCKED_BY_DISK, PROCESS_BLOCKED, WAIT_ENDS
 from ..state.observed import MemberObservation, ObservedState
 from ..state.pod_status import RESTART_SECONDS
 from .isolation import ELECTION_GRACE_SECONDS, has_health_drain
-from .pod_diagnostics import explain_unreachable, find_unready_node, lacks_volume
+from .pod_diagnostics import explain_unreachable, find_unready_node, is_locked_out, lacks_volume
 
 
 class Fault(StrEnum):
-    """The values are stored in `status.rollout.earlierFaults`."""
+    """The values are stored in `status.members` and in `status.rollout.earlierFaults`."""
 
     NODE = "NodeNotReady"
     MISSING = "PodMissing"
@@ -30,6 +31,7 @@ class Fault(StrEnum):
     DOWN = "NotRunning"  # A hung member is also killed by its probe, so a crash and a silence are one fault.
     DISABLED = "Disabled"
     IMPAIRED = "Impaired"
+    BLOCKED = BLOCKED_BY_DISK
     STORAGE = "StorageFailing"
     CUT_OFF = "CutOff"
 
@@ -49,6 +51,7 @@ _ENDINGS: dict[Fault | None, str] = {
     Fault.DOWN: "its member keeps running. To see why it does not, run: kubectl -n {namespace} describe pod {pod}",
     Fault.DISABLED: "its member can vote again, or has been replaced",
     Fault.IMPAIRED: "its disk or its network has recovered, or you have replaced the member",
+    Fault.BLOCKED: "its disk responds again or its file system is thawed, or you have replaced the member",
     Fault.STORAGE: "its storage has been repaired or expanded",
     Fault.CUT_OFF: "the network between it and the leader works again",
     None: "the operator can reach port 2380 of its Pod",  # for a member that only the leader hears
@@ -71,6 +74,17 @@ def find_faults(world: ObservedState, voters: Voters, *, has_leader: bool) -> di
     return faults
 
 
+def name_fault(world: ObservedState, faults: Mapping[int, Fault], node_id: str) -> str | None:
+    """Returns the member's fault for `status.members`. Unlike the planner, it tells a blocked process from a crash."""
+    ordinal = world.ordinal(node_id)
+    if ordinal is None:
+        return None
+    seen, fault = world.member_at(ordinal), faults.get(ordinal)
+    if seen is not None and seen.is_blocked and fault in (None, Fault.DOWN):
+        return PROCESS_BLOCKED
+    return fault.value if fault is not None else None
+
+
 def is_creation_rejected(world: ObservedState) -> bool:
     """Returns True if a Pod is missing, and the StatefulSet has a warning. The warning may be outdated."""
     return world.surroundings is not None and world.cluster.name in world.surroundings.warnings
@@ -82,6 +96,8 @@ def _find_fault(world: ObservedState, seen: MemberObservation, member: Assessmen
         return Fault.NODE
     if pod.terminating:
         return Fault.TERMINATING if pod.is_overdue(world.now) else None
+    if is_locked_out(world, seen) or (seen.status is not None and is_blocked(seen.status)):
+        return Fault.STORAGE if member.standing is Standing.FAILING else Fault.BLOCKED
     if seen.status is None and member.standing is not Standing.IMPAIRED:
         if pod.is_unschedulable or pod.pull_error is not None:
             return Fault.UNSCHEDULED if pod.is_unschedulable else Fault.PULL

@@ -13,9 +13,24 @@ from oarlock.cluster import problems
 from oarlock.wire.admin_models import State
 
 from .. import names
-from ..state.observed import KubeNode, ObservedState, Pod
-from ..state.pod_status import Crash, blames_volume
+from ..api.status import BLOCKED_BY_DISK
+from ..state.observed import KubeNode, MemberObservation, ObservedState, Pod
+from ..state.pod_status import RESTART_SECONDS, Crash, blames_volume
 from ..state.unreachable_leader import UnreachableLeader
+
+LOCKED_OUT = "its disk hangs or its file system is frozen, so it cannot load new credentials"
+
+
+def is_locked_out(world: ObservedState, seen: MemberObservation) -> bool:
+    """Returns True if the member's disk has blocked it, and the member has stopped responding since then.
+
+    That happens when a rotation skips the member. The block is over once the Pod is Ready, or has been restarted.
+    """
+    pod, members = seen.pod, world.cluster.status.members
+    if seen.status is not None or pod.ready or pod.why:
+        return False
+    has_kept_running = world.now - max(pod.created, pod.running_since) > RESTART_SECONDS
+    return has_kept_running and any((member.pod, member.fault) == (pod.name, BLOCKED_BY_DISK) for member in members)
 
 
 def explain_unreachable(world: ObservedState, ordinal: int) -> str:
@@ -31,7 +46,7 @@ def explain_unreachable(world: ObservedState, ordinal: int) -> str:
         return ": ".join(filter(None, ("its Pod does not exist yet", claim_warning or warnings.get(cluster, ""))))
     if node := find_unready_node(world, ordinal):
         return f"its Node {node} is not ready"
-    pod, why = observation.pod, observation.why.rstrip(".")
+    pod, why = observation.pod, LOCKED_OUT if is_locked_out(world, observation) else observation.why.rstrip(".")
     if lacks_volume(world, ordinal):
         why = f"no volume is bound to PVC {claim}, and {why}"
     if pod.terminating and pod.is_overdue(world.now):
@@ -145,7 +160,7 @@ def _list_remedies(world: ObservedState, ordinal: int) -> Iterator[str]:
         yield problems.NODE_NOT_READY.on_kubernetes
     elif lacks_volume(world, ordinal):
         yield problems.VOLUME_MISSING.on_kubernetes
-    elif observation is not None and observation.is_blocked:
+    elif observation is not None and (observation.is_blocked or is_locked_out(world, observation)):
         yield problems.MEMBER_BLOCKED.on_kubernetes
     elif observation is not None and observation.pod.pull_error is not None:
         yield problems.IMAGE_NOT_PULLED.on_kubernetes

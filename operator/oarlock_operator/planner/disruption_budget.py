@@ -8,6 +8,7 @@ selector instead, so that its own Node can be drained. See safety rule 56 (evict
 from __future__ import annotations
 
 from oarlock.cluster.quorum_size import quorum
+from oarlock.wire.facts import is_blocked
 from oarlock.wire.voters import Standing, is_isolated
 
 from ..diagnosis.diagnose import Diagnosis, list_blocked_claims
@@ -81,7 +82,8 @@ def _list_misleading_pods(world: ObservedState, diagnosis: Diagnosis, voters: fr
     def may_be_counted(member: MemberObservation) -> bool:
         pod, status = member.pod, member.status
         is_cut_off = status is not None and (has_health_drain(status) or is_isolated(status, election_seconds))
-        may_turn_ready = is_cut_off or world.now - pod.running_since <= RESTART_SECONDS
+        may_thaw = status is not None and is_blocked(status)  # It may then be isolated, and Ready.
+        may_turn_ready = is_cut_off or may_thaw or world.now - pod.running_since <= RESTART_SECONDS
         return not pod.terminating and (pod.ready or (may_turn_ready and pod.ordinal in diagnosis.voter_ordinals))
 
     return [seen.pod for seen in world.observations if may_be_counted(seen) and seen.pod.ordinal not in contributing]

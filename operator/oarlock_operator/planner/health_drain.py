@@ -36,8 +36,8 @@ def plan_health_drains(world: ObservedState, diagnosis: Diagnosis) -> list[Healt
         return []
     drains = []
     for member, status in iter_statuses(world):
-        is_blocked = status.drain_owners is None  # A member with a blocked event loop offers no drain.
-        if status.node_id not in diagnosis.voters.ids or is_blocked or member.pod.terminating:
+        offers_drain = status.drain_owners is not None  # A member with a blocked event loop offers none.
+        if status.node_id not in diagnosis.voters.ids or not offers_drain or member.pod.terminating:
             continue
         if has_health_drain(status) and status.node_id in diagnosis.participating:
             drains.append(HealthDrain(member.pod, status.node_id, 0.0))

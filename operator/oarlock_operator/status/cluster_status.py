@@ -35,6 +35,7 @@ from ..api.status import (
 )
 from ..diagnosis import auth_left_enabled, kept_image, snapshots
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis, iter_statuses
+from ..diagnosis.faults import name_fault
 from ..diagnosis.known_revision import compute_known_revision
 from ..diagnosis.old_release import is_downgraded
 from ..diagnosis.pod_diagnostics import describe_restart
@@ -76,7 +77,7 @@ def build_status(
     members = (
         tuple(_build_members(world, diagnosis))
         if configuration is not None
-        else tuple(_mark_unreachable(member, diagnosis) for member in before_members)
+        else tuple(_mark_unreachable(world, member, diagnosis) for member in before_members)
     )
     available = conditions.report_available(world, diagnosis, decision)
     progressing = stall_detection.mark_if_stalled(
@@ -206,6 +207,7 @@ def _build_members(world: ObservedState, diagnosis: Diagnosis) -> Iterator[Membe
             suffrage=suffrage,
             role=str(status.role) if status is not None else "",
             state=_describe_state(node_id, observation, diagnosis),
+            fault=name_fault(world, diagnosis.faults, node_id),
             catch_up=_describe_catch_up(node_id, diagnosis),
             version=status.version if status is not None else "",
             class_version=(status.member_class_version or None) if status is not None else None,
@@ -216,9 +218,10 @@ def _build_members(world: ObservedState, diagnosis: Diagnosis) -> Iterator[Membe
         )
 
 
-def _mark_unreachable(before: MemberStatus, diagnosis: Diagnosis) -> MemberStatus:
+def _mark_unreachable(world: ObservedState, before: MemberStatus, diagnosis: Diagnosis) -> MemberStatus:
     state = "Hibernated" if diagnosis.verdict is ClusterHealth.HIBERNATED else "Unreachable"
-    return before.model_copy(update={"role": "", "state": state, "catch_up": CatchUp.UNKNOWN})
+    fault = name_fault(world, diagnosis.faults, before.node_id)
+    return before.model_copy(update={"role": "", "state": state, "fault": fault, "catch_up": CatchUp.UNKNOWN})
 
 
 def _is_updated(world: ObservedState, observation: MemberObservation | None, before: bool) -> bool:

@@ -93,9 +93,9 @@ REQUESTS = (
 )
 
 
-OF_A_VOTER = FAULTS.keys() - {"quota", "no free Node"}
+OF_A_VOTER = {*FAULTS, "frozen disk"} - {"quota", "no free Node"}
 WITHOUT_NEW_POD = {"quota", "scale-out beyond quota", "unschedulable scale-out"}
-WITHOUT_NEW_VOLUME = {"Node off", "hidden", "hung disk", "unkillable", "silent", *WITHOUT_NEW_POD}
+WITHOUT_NEW_VOLUME = {"Node off", "hidden", "hung disk", "unkillable", "frozen disk", "silent", *WITHOUT_NEW_POD}
 # Each entry has the name of the request, and the faults beside which it waits with three and with five voters.
 MUST_WAIT = {
     update: ("update", OF_A_VOTER, {"hidden"}),

@@ -11,6 +11,7 @@ from tests.operator.lasting_faults import (
     CLAIM,
     FAULTS,
     SICK,
+    block_process,
     come_to_rest,
     fall_sick,
     freeze_disk,
@@ -42,7 +43,11 @@ def request_replacement(sim):
 
 
 def report(**changes):
-    """Returns a fault that changes the member's status while it has its first volume, and is a member."""
+    """Returns a fault that changes the member's status while it has its first volume, and is a member.
+
+    The member sends no facts, as in release 0.7.0, so that they follow from the changes.
+    """
+    changes["facts"] = None
 
     def inject(sim, pod):
         node_id = sim.disk_of(pod).node_id
@@ -62,6 +67,7 @@ def assert_repaired(sim):
 BAD_DISKS = {
     **{name: FAULTS[name] for name in ("slow disk", "hung disk", "unkillable", "Node off")},
     "frozen disk": freeze_disk,
+    "blocked process": block_process,
     "slow syncs": report(sync_seconds=0.8),
     "I/O errors": report(storage=admin_api.STORAGE.model_copy(update={"healthy": False, "failure": "I/O error"})),
 }
@@ -79,7 +85,7 @@ async def test_annotation_alone_gives_a_member_with_a_bad_disk_a_new_volume(sim,
     assert claim_of(sim)["uid"] != before
     assert f"reset {SICK}" not in sim.calls
     is_forced = any(event.get("reason") == "PodForceDeleted" for event in sim.objects.values())
-    assert is_forced == (fault in ("unkillable", "Node off", "frozen disk"))
+    assert is_forced == (fault in ("unkillable", "Node off", "frozen disk", "blocked process"))
 
 
 @pytest.mark.parametrize("fault", [lambda sim, pod: None, report(impairment="not_receiving")], ids=["none", "network"])
@@ -111,7 +117,7 @@ async def test_decision_outlasts_a_crash_of_the_operator_and_the_annotation(sim,
     assert claim_of(sim)["uid"] != before
 
 
-@pytest.mark.parametrize("fault", ["slow disk", freeze_disk])
+@pytest.mark.parametrize("fault", ["slow disk", freeze_disk, block_process])
 async def test_member_stays_until_the_decision_is_recorded(sim, fault):
     def reject(manifest):
         if names.DISCARD_ANNOTATION in manifest["metadata"].get("annotations", {}):
@@ -197,7 +203,9 @@ async def test_event_of_an_earlier_statefulset_is_not_blamed(sim):
     assert "quota" not in str(sim.objects[names.KIND, NAME]["status"])
 
 
-@pytest.mark.parametrize("fault", [FAULTS["Node off"], freeze_disk], ids=["Node off", "frozen disk"])
+@pytest.mark.parametrize(
+    "fault", [FAULTS["Node off"], freeze_disk, block_process], ids=["Node off", "frozen disk", "blocked process"]
+)
 async def test_replacement_finishes_if_the_annotation_is_overwritten_after_the_removal(sim, fault) -> None:
     reconcile, node_id = await fall_sick(sim, fault), sim.disk_of(SICK).node_id
     request_replacement(sim)

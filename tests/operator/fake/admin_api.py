@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 from itertools import combinations
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from pydantic import BaseModel
 from tests.operator import oracles
@@ -12,6 +12,7 @@ from tests.operator.fake import raft, recovery, tls
 from tests.operator.fake.auth import AccessCalls
 from tests.operator.fake.raft import Disk, Group
 
+from oarlock.api.stand_in import blocked_status
 from oarlock.cluster.quorum_size import quorum
 from oarlock.cluster.token import token_id
 from oarlock.quorum_recovery.steps import AdminCall
@@ -32,6 +33,13 @@ QUARANTINE = admin_models.QuarantineModel(name="quarantine-1", size_bytes=1)
 STORAGE = admin_models.StorageModel(healthy=True, free_bytes=1, wal_bytes=1, cut_bytes=0, low_on_space=False)
 
 
+class Freeze(NamedTuple):
+    """When a member's disk blocked it, and its last status. tests/chaos/test_blocked_loop.py compares a real member."""
+
+    since: float
+    last: admin_models.StatusResponse
+
+
 class FakeMembers(AccessCalls):
     """Replaces the operator's admin client, and records the responses in `operator_view` for the checkers."""
 
@@ -44,7 +52,7 @@ class FakeMembers(AccessCalls):
         self.operator_view.barrier = None
         self.operator_view.record_lease(self.sim)
         await self.sim.before("status", "Member", endpoint.ip)
-        pod, disk = self._at(endpoint)
+        pod, disk = self._connect(endpoint)
         response = self.sim.deliver_status(pod, status(self.sim, pod, disk))
         self.operator_view.statuses[endpoint.ip] = response
         if response.drain in (Drain.ANNOUNCED, Drain.DRAINING):
@@ -234,13 +242,19 @@ class FakeMembers(AccessCalls):
                 disk.cluster_id = cluster_id
 
     def _at(self, endpoint: Endpoint) -> tuple[Manifest, Disk]:
+        pod, disk = self._connect(endpoint)
+        if pod["metadata"]["name"] in self.sim.frozen:
+            raise MemberError("its disk hangs or its file system is frozen", "not_ready", 503)
+        return pod, disk
+
+    def _connect(self, endpoint: Endpoint) -> tuple[Manifest, Disk]:
         for pod, disk in self.sim.running():
             if pod["status"].get("podIP") == endpoint.ip and pod["metadata"]["name"] not in self.sim.hidden:
                 if endpoint.token not in self.sim.tokens[pod["metadata"]["uid"]]:
                     raise MemberError("wrong token", "unauthorized", 401)
                 tls.check_handshake(self.sim, pod, endpoint)
                 return pod, disk
-        if endpoint.ip in map(self.sim.address, self.sim.frozen):
+        if endpoint.ip in map(self.sim.address, self.sim.blocked):
             raise MemberError(BLOCKED, is_blocked=True)
         raise MemberError("connection refused")
 
@@ -276,6 +290,8 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
     """Returns the current status of the member in this Pod, with the configuration from its own log."""
     group = sim.groups.get(disk.cluster_id)
     name = pod["metadata"]["name"]
+    if freeze := sim.frozen.get(name):
+        return blocked_status(freeze.last, sim.now - freeze.since)
     state = state_of(sim, name, disk, group)
     role, peers, configuration = Role.FOLLOWER, {}, None
     apart = name in sim.cut_off
@@ -293,6 +309,12 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
     return admin_models.StatusResponse(
         state=State.LAGGING if impairment else state,
         impairment=impairment,
+        facts=admin_models.FactsModel(
+            can_vote=state in (State.PARTICIPATING, State.ISOLATED, State.LAGGING),
+            can_store=not (state is State.LAGGING and sim.is_full(pod)),
+            is_isolated=state is State.ISOLATED,
+            disk={"disk_slow": "slow", "disk_hung": "hung"}.get(impairment or "", "ok"),
+        ),
         cluster_id=disk.cluster_id or None,
         node_id=disk.node_id,
         name=name,

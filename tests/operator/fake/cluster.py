@@ -18,7 +18,7 @@ from datetime import UTC, datetime, timedelta
 
 from tests.operator import oracles
 from tests.operator.fake import controllers, raft
-from tests.operator.fake.admin_api import FakeMembers, state_of
+from tests.operator.fake.admin_api import FakeMembers, Freeze, state_of
 from tests.operator.fake.api_server import FakeKube
 from tests.operator.fake.archiver import READY_POD, archiver_observer
 from tests.operator.fake.auth import AuthState
@@ -78,7 +78,8 @@ class Sim:
         self.isolated_at: dict[str, float] = {}  # when each isolated member first reported that state
         self.one_pod_per_node = False  # as with a required anti-affinity
         self.stuck: set[str] = set()  # Pods that never finish terminating
-        self.frozen: set[str] = set()  # Pods that are `down`, although their port accepts connections
+        self.blocked: set[str] = set()  # Pods that are `down`, although their port accepts connections
+        self.frozen: dict[str, Freeze] = {}  # Pods whose member is blocked by its disk, so that its stand-in responds
         self.grace_seconds = 0.0  # the time from a deletion to its deletionTimestamp
         self.has_free_volumes = True  # If this is False, no further PVC is bound, as with static provisioning.
         self.states: dict[str, State] = {}  # overrides of the state that a member reports, by Pod name
@@ -271,8 +272,14 @@ class Sim:
                 del self.failing_volumes[name]
                 self.impaired.pop(name, None)
                 self.stuck.discard(name)
-                self.down -= self.frozen & {name}
-                self.frozen.discard(name)
+                self.down -= self.blocked & {name}
+                self.blocked.discard(name)
+                self.frozen.pop(name, None)
+        for name, freeze in list(self.frozen.items()):
+            if self.pods().get(name, {}).get("metadata", {}).get("uid") != freeze.last.pod_uid:
+                del self.frozen[name]  # A new process blocks on the volume before it has a stand-in.
+                self.down.add(name)
+                self.blocked.add(name)
 
     def _raft(self, group: Group) -> bool:
         disks, up = self.logs(group), self.up(group)
@@ -294,7 +301,7 @@ class Sim:
             for pod, disk in self.running()
             if disk.cluster_id == group.cluster_id
             and not (disk.corrupt or disk.frozen or disk.copied_from)
-            and pod["metadata"]["name"] not in self.cut_off | self.unheard
+            and pod["metadata"]["name"] not in {*self.cut_off, *self.unheard, *self.frozen}
         }
 
     def logs(self, group: Group) -> dict[str, Disk]:
@@ -340,7 +347,7 @@ class Sim:
         """Models the readiness probe, which requires a participating or isolated voter that accepts writes."""
         pod, disk = self.objects.get(("Pod", name)), self.disk_of(name)
         group = self.groups.get(disk.cluster_id) if disk else None
-        if pod is None or disk is None or group is None or name in self.down or group.min_voters:
+        if pod is None or disk is None or group is None or name in (*self.down, *self.frozen) or group.min_voters:
             return False
         state = state_of(self, name, disk, group)
         voter = disk.node_id in {m.id for m in group.voters}

@@ -213,6 +213,9 @@ def kubelet(sim: Sim, pod: Manifest) -> bool:
             return False
         del sim.objects[("Pod", name)]
         return True
+    if name in sim.frozen:  # The member does not load the refreshed files.
+        sim.unsynced.add(meta["uid"])
+        return _set_status(sim, pod, _running(sim, pod))
     secret = names.admin_secret(meta["labels"][names.CLUSTER_LABEL])
     if tokens := tokens_in(sim.objects.get(("Secret", secret))):
         # The mounted files follow the Secret, and outlive its deletion.

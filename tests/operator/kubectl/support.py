@@ -21,6 +21,7 @@ from oarlock_kubectl.render import render_tree
 from oarlock_operator import names
 from oarlock_operator.backups.job_protocol import MANIFEST, BackupManifest
 from oarlock_operator.backups.listing_format import CatalogEntry
+from oarlock_operator.resources.admin_secret import TOKEN, tokens_in
 from oarlock_operator.resources.placement import ZONE
 
 NOW = datetime(2026, 12, 1, 12, tzinfo=UTC)
@@ -198,13 +199,17 @@ def observe(sim: Sim) -> ObservedCluster:
     def of(kind):
         return tuple(item for (item_kind, _), item in sorted(sim.objects.items()) if item_kind == kind)
 
+    # The command in a Pod sends the current token, which a frozen member may not have loaded.
+    token = tokens_in(sim.objects.get(("Secret", names.admin_secret(NAME)))).get(TOKEN)
+    locked_out = {name for name in sim.frozen if token not in sim.tokens[sim.pods()[name]["metadata"]["uid"]]}
+    statuses = {pod["metadata"]["name"]: admin_api.status(sim, pod, disk) for pod, disk in sim.running()}
     return ObservedCluster(
         cluster=sim.objects[names.KIND, NAME],
         now=sim.wall(),
         pods=of("Pod"),
         claims=of("PersistentVolumeClaim"),
         lease={"spec": {"holderIdentity": "operator", "renewTime": sim.stamp()}},
-        statuses={pod["metadata"]["name"]: admin_api.status(sim, pod, disk) for pod, disk in sim.running()},
-        query_errors=dict.fromkeys(sim.down, "kubectl exec timed out"),
+        statuses={name: status for name, status in statuses.items() if name not in locked_out},
+        query_errors=dict.fromkeys(sim.down, "kubectl exec timed out") | dict.fromkeys(locked_out, "wrong token"),
         surroundings=replace(HEALTHY.surroundings, nodes=of("Node"), heartbeats=()),
     )

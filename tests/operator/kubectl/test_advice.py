@@ -20,9 +20,9 @@ from tests.operator.lasting_faults import (
     FAULTS,
     ROWS,
     SICK,
+    block_process,
     come_to_rest,
     fall_sick,
-    freeze_disk,
     healthy_cluster,
     spec_of,
 )
@@ -37,12 +37,12 @@ from oarlock_operator import names
 INSPECTIONS = ("describe", "get", "logs", "raft", "annotate statefulset")
 CAUSES = {
     **ROWS,
-    "frozen disk": freeze_disk,
+    "blocked process": block_process,
     "large packets are lost": lambda sim, pod: sim.impaired.update({pod: "not_receiving"}),
 }
 OUTSIDE_KUBERNETES = {
     *("isolated", "unheard", "hidden", "slow disk", "hung disk", "unkillable", "no registry", "Node off"),
-    *("isolated learner", "frozen disk", "large packets are lost"),
+    *("isolated learner", "frozen disk", "blocked process", "large packets are lost"),
 }
 
 
@@ -169,7 +169,7 @@ async def test_advice_keeps_an_earlier_request_that_is_still_waiting():
 
 async def test_a_blocked_process_is_named_with_its_usual_cause():
     sim = await healthy_cluster(3)
-    await fall_sick(sim, freeze_disk)
+    await fall_sick(sim, block_process)
     first = examine(observe(sim))[0]
     for text in (condition_text(sim, "Degraded"), f"{first.why} {first.remedy}"):
         assert "its process is blocked" in text

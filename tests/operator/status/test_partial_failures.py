@@ -20,12 +20,15 @@ def failing_links(cause: str):
 
 def hung_follower(status, now):
     is_hung = status.role is not Role.LEADER and status.name == f"{NAME}-2"
-    return {"state": State.LAGGING, "impairment": "disk_hung"} if is_hung else {}
+    return {"state": State.LAGGING, "impairment": "disk_hung", "facts": None} if is_hung else {}
 
 
 CASES = {
     "CommitStalled": (lambda _, now: {"commit_stall_seconds": now}, "cannot commit writes"),
-    "SlowDisk": (lambda _, now: {"sync_seconds": 1 + 1 / now}, f"{NAME}-1 has a slow disk"),
+    "SlowDisk": (
+        lambda status, now: {"sync_seconds": 1 + 1 / now, "facts": status.facts.model_copy(update={"disk": "slow"})},
+        f"{NAME}-1 has a slow disk",
+    ),
     "CpuThrottled": (lambda _, now: {"cpu_throttled_ratio": 1 - 1 / now}, f"{NAME}-1 is throttled"),
     "ClocksDiffer": (
         lambda status, now: {"clock_skew_seconds": dict.fromkeys(status.peers, -400 - int(now))},

@@ -30,6 +30,7 @@ from oarlock.wire.admin_models import (
     Drain,
     EventModel,
     EventsResponse,
+    FactsModel,
     FrozenResponse,
     KnownClusterModel,
     LimitUsageModel,
@@ -76,6 +77,7 @@ def member_status(node: Node, limits: Sequence[LimitUsage] = ()) -> StatusRespon
         peer_errors=None
         if status.peer_errors is None
         else {peer: _convert(PeerErrorModel, error) for peer, error in status.peer_errors.items()},
+        facts=_convert(FactsModel, status.facts, loop_blocked_seconds=None),
         replay=_replay_model(status),
         storage=_convert(StorageModel, status.storage, quarantines=quarantines),
         snapshot=_snapshot_model(status),

@@ -11,8 +11,9 @@ from functools import cached_property
 
 from oarlock.cluster.quorum_size import spare_voters
 from oarlock.wire.admin_models import ConfigurationModel, PeerModel, Role, StatusResponse, name_of
+from oarlock.wire.facts import facts_of
 from oarlock.wire.machine_summary import MachineSummary, summarize_machine
-from oarlock.wire.voters import Standing, Voters, assess_voters, can_vote
+from oarlock.wire.voters import Standing, Voters, assess_voters
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +143,7 @@ class Observation:
         status, standing = self.statuses.get(member), self.standings.members[member].standing
         if status is None:
             return standing is not Standing.IMPAIRED and self.is_connected(member)
-        return can_vote(status) if self.leader is None else standing is Standing.WORKING
+        return facts_of(status).can_vote if self.leader is None else standing is Standing.WORKING
 
     @cached_property
     def spare_voters(self) -> int:

@@ -18,6 +18,7 @@ from oarlock.cluster.releases import explain_skipped_release, is_before_previous
 from oarlock.cluster.remedies import WITHOUT_QUORUM, is_negation, replace_command
 from oarlock.cluster.request_limits import MIN_MEMORY_LIMIT_BYTES
 from oarlock.wire.admin_models import State, StatusResponse
+from oarlock.wire.facts import facts_of
 from oarlock.wire.health_rules import (
     Symptom,
     examine_commits,
@@ -194,7 +195,8 @@ def _state_problems(observation: Observation, status: StatusResponse) -> Iterato
     elif status.state is State.REPLAYING:
         yield Symptom(problems.APPLY_LAG, member, f"{name} is replaying its log", reason)
     elif status.state is State.LAGGING and member in observation.voters:  # A learner always has this state.
-        yield Symptom(problems.APPLY_LAG, member, f"{name} is catching up", reason)
+        if facts_of(status).can_store:  # Otherwise, its storage problem explains the lag.
+            yield Symptom(problems.APPLY_LAG, member, f"{name} is catching up", reason)
     elif apply_lag(status) > LAG_ENTRIES:
         detail = f"{apply_lag(status):,} committed entries are not applied yet."
         yield Symptom(problems.APPLY_LAG, member, f"{name} applies entries too slowly", detail)

@@ -9,6 +9,7 @@ from oarlock.api.overview.observation import MemberReport, Observation, apply_la
 from oarlock.api.overview.problems import find_problems
 from oarlock.api.overview.wording import format_duration, pluralize
 from oarlock.wire.admin_models import Role, State
+from oarlock.wire.facts import facts_of
 from oarlock.wire.machine_summary import describe_machine
 from oarlock.wire.overview_models import (
     Level,
@@ -20,7 +21,6 @@ from oarlock.wire.overview_models import (
     OverviewSample,
     Verdict,
 )
-from oarlock.wire.voters import can_vote
 
 ELECTION_SECONDS: Final = 10.0  # An election that takes longer than this is reported as failing.
 
@@ -94,7 +94,7 @@ def _role(observation: Observation, report: MemberReport) -> str | None:
         and report.id not in observation.voters
     ):
         return "learner"
-    if status is None or status.failed or not (can_vote(status) or status.state is State.DRAINING):
+    if status is None or status.failed or not (facts_of(status).can_vote or status.state is State.DRAINING):
         return None
     if status.role is Role.LEADER:
         return "deposed"  # The member has not learned yet that a different member leads a higher term.

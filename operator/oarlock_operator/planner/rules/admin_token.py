@@ -19,7 +19,7 @@ from oarlock.cluster.token import token_id
 
 from ... import names
 from ...diagnosis.diagnose import Diagnosis
-from ...diagnosis.rotation import SKIPPED_WHEN_SILENT, can_skip
+from ...diagnosis.rotation import SKIPPED_WHEN_SILENT, can_skip, is_unresponsive
 from ...resources.admin_secret import NEXT, PREVIOUS, TOKEN, is_copy_current, request_of, tokens_in
 from ...resources.common import is_owned
 from ...state.observed import MemberObservation, ObservedState
@@ -90,7 +90,7 @@ def _list_pods_without_token(world: ObservedState, has_tokens: Callable[[list[st
 
 def _wait(why: str, lagging: Sequence[MemberObservation] = ()) -> Wait:
     pods = ", ".join(seen.pod.name if seen.status else f"{seen.pod.name} ({seen.why})" for seen in lagging)
-    silent = frozenset(seen.pod.ordinal for seen in lagging if seen.status is None)
+    silent = frozenset(seen.pod.ordinal for seen in lagging if is_unresponsive(seen))
     delay = SKIPPED_WHEN_SILENT if silent else "Kubernetes normally updates a Pod's files within two minutes."
     return Wait(
         "RotatingToken", f"The cluster token is being rotated: {f'{pods} {why}'.strip()}. {delay}", ordinals=silent

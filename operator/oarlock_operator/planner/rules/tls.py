@@ -10,7 +10,7 @@ from oarlock.wire.admin_models import MemberModel
 
 from ... import names
 from ...diagnosis.diagnose import Diagnosis
-from ...diagnosis.rotation import SKIPPED_WHEN_SILENT
+from ...diagnosis.rotation import SKIPPED_WHEN_SILENT, is_unresponsive
 from ...diagnosis.tls_migration import collect_schemes, find_target_stage
 from ...state.observed import ObservedState
 from ...state.tls_stage import TlsStage, stage_of_template
@@ -33,7 +33,7 @@ def report_ca_rotation(world: ObservedState, diagnosis: Diagnosis) -> Decision |
     if not (ca_id := find_next_ca(world)):
         return None
     if lagging := list_distrusting(world, ca_id):
-        silent = frozenset(seen.pod.ordinal for seen in lagging if seen.status is None)
+        silent = frozenset(seen.pod.ordinal for seen in lagging if is_unresponsive(seen))
         why = f"The new CA starts signing when {', '.join(seen.pod.name for seen in lagging)} has loaded it."
         return Wait("Idle", f"{why} {SKIPPED_WHEN_SILENT}" if silent else why, ordinals=silent)
     cluster = world.cluster

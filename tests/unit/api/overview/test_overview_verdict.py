@@ -12,12 +12,14 @@ from tests.support.overview_observations import DOWN, NOW_MS, STORAGE, activity,
 
 from oarlock.api.overview.observation import Observation
 from oarlock.api.overview.problems import find_problems
+from oarlock.api.stand_in import blocked_status
 from oarlock.cluster.problems import CATALOG
 from oarlock.wire.admin_models import State
 from oarlock.wire.overview_models import OverviewEvent, OverviewSample
 
 LOW = {"storage": STORAGE | {"low_on_space": True, "free_bytes": 10 << 20}}
 JUST_LOST = {"state": "Participating", "activity": activity(leaderless_seconds=0.3)}
+BLOCKED = blocked_status(observe("abcde", c={"cpu_throttled_ratio": 0.9}).statuses[node_id("c")], 9.0).model_dump()
 CORRUPT = {"state": "Corrupt", "reason": "a frame is damaged", "leader": None, "storage": STORAGE | {"healthy": False}}
 
 
@@ -87,6 +89,8 @@ def test_verdict(seen: Observation, level: str, text: str) -> None:
         ({"state": "Lagging"}, "apply_lag", "warning", "c is catching up"),
         ({"applied_index": 3999}, "apply_lag", "warning", "c applies entries too slowly"),
         (LOW, "disk_low", "critical", "c is low on disk space"),
+        (LOW | {"state": "Lagging"}, "disk_low", "critical", "c is low on disk space"),
+        (BLOCKED, "member_impaired", "warning", "c has a hung disk"),
         ({"storage": STORAGE | {"healthy": False}}, "disk_low", "critical", "c has a full disk"),
         (
             {"storage": STORAGE | {"healthy": False, "failure": "the state file was deleted"}},
@@ -175,3 +179,8 @@ def test_problems_of_a_lost_quorum_name_the_remedy_and_the_addresses() -> None:
     assert b.detail.endswith("Check the member at http://b.")
     assert c.detail.endswith("Check the member at http://c.")
     assert "Bring back" not in overview(observe(leader=None)).problems[0].detail
+
+
+def test_blocked_member_cannot_help_to_elect_a_leader() -> None:
+    verdict = overview(observe("abc", leader=None, b=DOWN, c=BLOCKED)).verdict
+    assert verdict.text.endswith("2 of 3 voters are unavailable")
