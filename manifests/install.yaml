@@ -2344,6 +2344,32 @@ spec:
                 - step
                 - startedTime
                 type: object
+              progress:
+                description: Details of the condition Progressing for programs. It
+                  is unset if there are none.
+                properties:
+                  repeatsStep:
+                    description: True if Progressing is Stuck because a step has no
+                      lasting effect.
+                    type: boolean
+                  stuckReason:
+                    description: The reason that Progressing would have if it were
+                      not Stuck.
+                    type: string
+                  suspectsTemplate:
+                    description: True if the Pod template of the current update may
+                      have caused that fault.
+                    type: boolean
+                  waitingFor:
+                    description: Names of the Pods that requests wait for.
+                    items:
+                      type: string
+                    type: array
+                  waitsForFault:
+                    description: True if one of these Pods has a fault, so that the
+                      wait may last forever.
+                    type: boolean
+                type: object
               readyReplicas:
                 description: Number of members whose Pod is Ready.
                 type: integer

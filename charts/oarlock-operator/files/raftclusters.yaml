@@ -1871,6 +1871,27 @@ spec:
                 type: object
                 description: The operation in progress. Only operations that have several steps, or that delete something,
                   are recorded here.
+              progress:
+                properties:
+                  stuckReason:
+                    type: string
+                    description: The reason that Progressing would have if it were not Stuck.
+                  repeatsStep:
+                    type: boolean
+                    description: True if Progressing is Stuck because a step has no lasting effect.
+                  waitingFor:
+                    items:
+                      type: string
+                    type: array
+                    description: Names of the Pods that requests wait for.
+                  waitsForFault:
+                    type: boolean
+                    description: True if one of these Pods has a fault, so that the wait may last forever.
+                  suspectsTemplate:
+                    type: boolean
+                    description: True if the Pod template of the current update may have caused that fault.
+                type: object
+                description: Details of the condition Progressing for programs. It is unset if there are none.
               restore:
                 properties:
                   reason:

@@ -7,7 +7,6 @@ tests/operator/kubectl/test_advice.py applies the commands, and requires a healt
 from __future__ import annotations
 
 import json
-import re
 import shlex
 from collections.abc import Iterator
 from datetime import datetime
@@ -18,7 +17,7 @@ from oarlock_kubectl.doctor.finding import format_kubectl, format_kubectl_raft
 from oarlock_kubectl.observed_state import ObservedCluster, is_ready
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
-from oarlock_operator.api.status import NO_LASTING_EFFECT, REVERT_SPEC, Condition, RolloutStatus
+from oarlock_operator.api.status import Condition, ProgressStatus, RolloutStatus
 from oarlock_operator.remedies import PodDeletion, advise_on_stuck_pod, double_size
 from oarlock_operator.state.pod_status import RESTART_SECONDS, find_member_container, parse_timestamp
 
@@ -96,32 +95,37 @@ def format_patch(observed: ObservedCluster, spec: ReadOnlyManifest, effect: str)
     return format_kubectl(observed, f"patch raft/{observed.name} --type=merge -p {patch}  # {effect}")
 
 
-def _has_reason(condition: Condition, *reasons: str) -> bool:
-    """Returns True if the condition has one of the given `reasons`.
+def read_progress(observed: ObservedCluster, condition: Condition) -> ProgressStatus:
+    """Returns the details of the condition. Only Progressing has any."""
+    return (observed.status.progress if condition.type == "Progressing" else None) or ProgressStatus()
 
-    The message is searched too, because a condition with the reason `Stuck` names the underlying reason in its message.
-    """
-    return any(condition.reason == reason or f" {reason}: " in condition.message for reason in reasons)
+
+def _has_reason(observed: ObservedCluster, condition: Condition, *reasons: str) -> bool:
+    """Returns True if the condition has one of the given `reasons`, or is `Stuck` with one of them."""
+    stuck_reason = read_progress(observed, condition).stuck_reason if condition.reason == "Stuck" else None
+    return condition.reason in reasons or stuck_reason in reasons
 
 
 def _suggest_inspections(observed: ObservedCluster, condition: Condition) -> Iterator[str]:
-    if condition.reason == "ReconcileError" or NO_LASTING_EFFECT in condition.message:
+    progress = read_progress(observed, condition)
+    if condition.reason == "ReconcileError" or progress.repeats_step:
         deployments = [
             workload["metadata"] for workload in observed.surroundings.operators if workload["kind"] == "Deployment"
         ]
         meta = deployments[0] if deployments else {"namespace": "oarlock-system", "name": "oarlock-operator"}
         yield f"kubectl -n {meta['namespace']} logs deployment/{meta['name']} --all-pods --since=10m"
-    if NO_LASTING_EFFECT in condition.message:
+    if progress.repeats_step:
         yield "kubectl get mutatingwebhookconfigurations"
-    if _has_reason(condition, "PodsRefused", "JobStalled"):
+    if _has_reason(observed, condition, "PodsRefused", "JobStalled"):
         yield format_kubectl(observed, "describe resourcequota,limitrange")
-    if _has_reason(condition, "EvictionRefused"):
+    if _has_reason(observed, condition, "EvictionRefused"):
         yield format_kubectl(observed, "get poddisruptionbudgets")
-    if _has_reason(condition, "WaitingForOtherClusters"):
+    if _has_reason(observed, condition, "WaitingForOtherClusters"):
         yield "kubectl get raft -A"
     if condition.type == "Progressing":
-        for pod in observed.list_pod_names():
-            if observed.pod(pod) is not None and re.search(rf"\b{re.escape(pod)}\b", condition.message):
+        unready = [pod["metadata"]["name"] for pod in observed.pods if not is_ready(pod)]
+        for pod in progress.waiting_for or unready:
+            if observed.pod(pod) is not None:
                 yield format_kubectl(observed, f"describe pod {pod}")
 
 
@@ -129,13 +133,15 @@ def _suggest_fixes(observed: ObservedCluster, condition: Condition) -> Iterator[
     status = observed.status
     if condition.reason == "LeaderUnreachable":
         yield from suggest_transfer(observed)
-    if _has_reason(condition, "PodsRefused"):
+    if _has_reason(observed, condition, "PodsRefused"):
         yield format_kubectl(observed, f'annotate statefulset {observed.name} retried="$(date +%s)" --overwrite')
-    if _has_reason(condition, "RestoreFailed", "JobStalled", "Restoring", "FinalBackup"):
+    if _has_reason(observed, condition, "RestoreFailed", "JobStalled", "Restoring", "FinalBackup"):
         yield format_kubectl(observed, f"edit raft/{observed.name}")
-    if _has_reason(condition, "RecoveryBlocked") or (condition.reason == "Stuck" and _is_recovering(observed)):
+    if _has_reason(observed, condition, "RecoveryBlocked") or (
+        condition.reason == "Stuck" and _is_recovering(observed)
+    ):
         yield f"{format_kubectl_raft(observed, 'recover')} --cancel"
-    if _has_reason(condition, "RecoveryBlocked"):
+    if _has_reason(observed, condition, "RecoveryBlocked"):
         given_up = format_kubectl(
             observed, f"annotate raft/{observed.name} {names.REPLACE_ANNOTATION}=NODE-ID --overwrite"
         )
@@ -149,7 +155,7 @@ def _suggest_fixes(observed: ObservedCluster, condition: Condition) -> Iterator[
         bound = {claim["spec"].get("storageClassName") for claim in observed.claims if "volumeName" in claim["spec"]}
         if len(bound) == 1 and (old := bound.pop()):
             yield format_patch(observed, {"storage": {"storageClassName": old}}, "cancels the change")
-    if operation == "RollingUpdate" or REVERT_SPEC in condition.message:
+    if operation == "RollingUpdate" or read_progress(observed, condition).suspects_template:
         yield suggest_revert(observed)
 
 

@@ -14,10 +14,10 @@ from oarlock_kubectl.doctor import (
     zone_checks,
 )
 from oarlock_kubectl.doctor.finding import Finding
-from oarlock_kubectl.doctor.remedies import suggest_remedies
+from oarlock_kubectl.doctor.remedies import read_progress, suggest_remedies
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator.api.archive import ARCHIVING
-from oarlock_operator.api.status import BLOCKED_BY_DISK, PLANNED_RESTART, PROCESS_BLOCKED, WAIT_ENDS, Condition
+from oarlock_operator.api.status import BLOCKED_BY_DISK, PLANNED_RESTART, PROCESS_BLOCKED, Condition
 
 Check = Callable[[ObservedCluster], Iterator[Finding]]
 
@@ -129,7 +129,7 @@ def _check_conditions(observed: ObservedCluster, reported_codes: set[str]) -> It
         current = observed.managed or condition.reason == "ReconcileError"
         is_new = _reports_problem(condition) and reported_codes.isdisjoint(FINDINGS_BY_REASON.get(condition.reason, ()))
         # No other finding names the request that waits for a fault.
-        if current and (is_new or (condition.type == "Progressing" and WAIT_ENDS in condition.message)):
+        if current and (is_new or read_progress(observed, condition).waits_for_fault):
             section = "reconciling-and-stalled" if condition.type == "Stalled" else condition.type.lower()
             what = f"{condition.type} is {condition.status}: {condition.reason}"
             yield Finding(

@@ -22,11 +22,8 @@ from .archive import ArchiveStatus
 from .base import Model
 from .spec import Resources
 
-# `kubectl raft doctor` recognizes a repeated step by this phrase in a message.
-WAIT_ENDS = "the wait ends when"  # Progressing contains this text if a request waits for a lasting fault.
-NO_LASTING_EFFECT = "no lasting effect"
 BLOCKED = "its process is blocked, because it accepts connections but does not respond"
-REVERT_SPEC = "correct the spec or revert it"  # Progressing contains this text if an update may have broken a member.
+REVERT_SPEC = "correct the spec or revert it"
 
 # These values of `status.members[].fault` are read outside `diagnosis/faults.py`, which defines the others.
 BLOCKED_BY_DISK = "BlockedByDisk"
@@ -209,6 +206,24 @@ class OperationStatus(Model):
     ]
 
 
+class ProgressStatus(Model):
+    stuck_reason: Annotated[
+        str | None, Field(description="The reason that Progressing would have if it were not Stuck.")
+    ] = None
+    repeats_step: Annotated[
+        bool | None, Field(description="True if Progressing is Stuck because a step has no lasting effect.")
+    ] = None
+    waiting_for: Annotated[tuple[str, ...] | None, Field(description="Names of the Pods that requests wait for.")] = (
+        None
+    )
+    waits_for_fault: Annotated[
+        bool | None, Field(description="True if one of these Pods has a fault, so that the wait may last forever.")
+    ] = None
+    suspects_template: Annotated[
+        bool | None, Field(description="True if the Pod template of the current update may have caused that fault.")
+    ] = None
+
+
 class RolloutStatus(Model):
     """The last working Pod template and the last failed one. The hashes exclude the API server's defaults."""
 
@@ -389,6 +404,10 @@ class Status(Model):
             description="The operation in progress. Only operations that have several steps, or that delete something, "
             "are recorded here."
         ),
+    ] = None
+    progress: Annotated[
+        ProgressStatus | None,
+        Field(description="Details of the condition Progressing for programs. It is unset if there are none."),
     ] = None
     restore: Annotated[
         RestoreStatus | None,

@@ -13,7 +13,7 @@ from oarlock.wire.facts import is_blocked
 from oarlock.wire.voters import Assessment, Standing, Voters
 
 from .. import names
-from ..api.status import BLOCKED_BY_DISK, PROCESS_BLOCKED, WAIT_ENDS
+from ..api.status import BLOCKED_BY_DISK, PROCESS_BLOCKED
 from ..state.observed import MemberObservation, ObservedState
 from ..state.pod_status import RESTART_SECONDS
 from .isolation import ELECTION_GRACE_SECONDS, has_health_drain
@@ -112,15 +112,21 @@ def _find_fault(world: ObservedState, seen: MemberObservation, member: Assessmen
     return Fault.CUT_OFF if has_lasted or has_health_drain(seen.status) else None
 
 
+def list_lasting_waits(
+    world: ObservedState, voters: Voters, faults: Mapping[int, Fault], ordinals: Iterable[int]
+) -> list[int]:
+    """Returns those of the ordinals for which a wait may last forever."""
+    hidden = {world.ordinal(id_) for id_, member in voters.members.items() if member.standing is Standing.HIDDEN}
+    return sorted(ordinal for ordinal in ordinals if ordinal in faults or ordinal in hidden)
+
+
 def describe_endings(
     world: ObservedState, voters: Voters, faults: Mapping[int, Fault], ordinals: Iterable[int], known: str
 ) -> list[str]:
     """Names the fault of each of these members, unless the text `known` already has it, and what ends the wait."""
     members, sentences = {world.ordinal(id_): member for id_, member in voters.members.items()}, []
-    for ordinal in sorted(ordinals):
+    for ordinal in list_lasting_waits(world, voters, faults, ordinals):
         seen, member, name = world.member_at(ordinal), members.get(ordinal), names.pod(world.cluster.name, ordinal)
-        if ordinal not in faults and (member is None or member.standing is not Standing.HIDDEN):
-            continue
         if seen is not None and seen.status is not None and member is not None and not seen.pod.terminating:
             why = member.reason or explain_unreachable(world, ordinal)
         else:
@@ -133,5 +139,5 @@ def describe_endings(
         cause = (
             "" if f"{name} ({why}" in known or f"{name}: {why}" in known else f"{name} is unavailable, because {why}. "
         )
-        sentences.append(f"{cause}For {name}, {WAIT_ENDS} {ending}.")
+        sentences.append(f"{cause}For {name}, the wait ends when {ending}.")
     return sentences

@@ -103,7 +103,7 @@ def join_waits(world: ObservedState, diagnosis: Diagnosis, waits: list[Wait]) ->
         return IDLE
     text, ordinals = " ".join(wait.message for wait in waits), {n for wait in waits for n in wait.ordinals}
     endings = describe_endings(world, diagnosis.voters, diagnosis.faults, ordinals, text)
-    return replace(waits[0], message=" ".join((text, *endings)))
+    return replace(waits[0], message=" ".join((text, *endings)), ordinals=frozenset(ordinals))
 
 
 def _wait_while_deleting(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:

@@ -46,6 +46,7 @@ from ..resources.admin_secret import request_of
 from ..state.observed import Cluster, MemberObservation, ObservedState
 from ..state.tls_stage import TlsStage
 from . import conditions, convergence, kstatus, stall_detection
+from .progress import build_progress
 from .verdicts import describe_stuck_pods, join
 
 INTENT_FIELDS = (
@@ -80,12 +81,8 @@ def build_status(
         else tuple(_mark_unreachable(world, member, diagnosis) for member in before_members)
     )
     available = conditions.report_available(world, diagnosis, decision)
-    progressing = stall_detection.mark_if_stalled(
-        conditions.report_progressing(world, diagnosis, decision, error),
-        world,
-        diagnosis,
-        stall or stall_detection.Stall(),
-    )
+    activity, stall = conditions.report_progressing(world, diagnosis, decision, error), stall or stall_detection.Stall()
+    progressing = stall_detection.mark_if_stalled(activity, world, diagnosis, stall)
     degraded, advice = conditions.report_degraded(world, diagnosis), describe_stuck_pods(world, diagnosis)
     if progressing.reason != "Idle":
         progressing = replace(progressing, message=join(progressing.message, advice))
@@ -125,6 +122,7 @@ def build_status(
         auth_left_enabled=auth_left_enabled.is_left_enabled(world, diagnosis) or None,
         tls=_build_tls(world),
         archive=archive.status if archive is not None else None,
+        progress=build_progress(world, activity, progressing, stall),
         members=members,
         conditions=tuple(
             kstatus.build_condition(condition_value, before.get(condition_value.type), cluster.generation, now)

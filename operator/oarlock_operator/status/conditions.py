@@ -5,22 +5,33 @@ The rules of Available and Degraded are in available.py and degraded.py. Progres
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import partial
 
 from .. import names
 from ..diagnosis.diagnose import Diagnosis
-from ..diagnosis.faults import describe_endings
+from ..diagnosis.faults import describe_endings, list_lasting_waits
 from ..diagnosis.pod_diagnostics import explain_unreachable
 from ..planner import action_descriptions, pod_templates
 from ..planner.actions import IDLE, Decision, ReconcileAuth, TakeSnapshot, Wait
 from ..planner.children import list_live_children
+from ..planner.earlier_faults import CAUSED_BY_TEMPLATES
 from ..resources.mutations import describe_accepted
 from ..state.observed import ObservedState
 from . import available, degraded
 from .verdicts import describe_expansions, join
 
 MIGRATION_FAILED = "MigrationFailed"
+
+
+@dataclass(frozen=True, slots=True)
+class Awaited:
+    """The Pods that the condition Progressing waits for. `ProgressStatus` describes the two flags."""
+
+    ordinals: frozenset[int] = frozenset()
+    has_fault: bool = False
+    suspects_template: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +42,7 @@ class ConditionValue:
     status: bool | None
     reason: str
     message: str
+    awaited: Awaited = Awaited()
 
 
 def report_available(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> ConditionValue:
@@ -62,7 +74,7 @@ def report_progressing(world: ObservedState, diagnosis: Diagnosis, decision: Dec
     if decision.reason != "Idle":
         refused = pod_templates.explain_refusal(world)
         message = join(decision.message, "" if refused in decision.message else refused)
-        return make_condition(not decision.blocked, decision.reason, message)
+        return make_condition(not decision.blocked, decision.reason, message, _find_awaited(world, diagnosis, decision))
     live, waits = (
         world.live_replicas,
         join(
@@ -79,17 +91,30 @@ def report_progressing(world: ObservedState, diagnosis: Diagnosis, decision: Dec
         elif ordinals:
             why += " The scale-in finishes when the surplus Pods have terminated."
         endings = describe_endings(world, diagnosis.voters, diagnosis.faults, ordinals, why + decision.message)
-        return make_condition(True, "ScalingPods", join(why, waits, *endings))
+        return make_condition(
+            True, "ScalingPods", join(why, waits, *endings), _find_awaited(world, diagnosis, decision, ordinals)
+        )
     # A member that is about to be replaced must not report the failure of an earlier spec.
     if (failure := degraded.migration_failed(world, diagnosis)) and pod_templates.read_revision(world):
         return make_condition(False, MIGRATION_FAILED, failure.message)
     leading = diagnosis.leader.status if diagnosis.leader is not None else None
     if leading is not None and (version := leading.pending_class_version):
         return make_condition(True, "Migrating", f"The leader is activating version {version} of the state machine.")
+    awaited = _find_awaited(world, diagnosis, decision)
     if leading is not None and (version := leading.held_class_version):
         held = f"Version {version} of the state machine is held. To activate it, remove spec.holdClassVersion."
-        return make_condition(False, "Idle", join(waits, held))
-    return make_condition(False, "Idle", (waits or IDLE.message) + _describe_mutations(world))
+        return make_condition(False, "Idle", join(waits, held), awaited)
+    return make_condition(False, "Idle", (waits or IDLE.message) + _describe_mutations(world), awaited)
+
+
+def _find_awaited(world: ObservedState, diagnosis: Diagnosis, wait: Wait, further: Iterable[int] = ()) -> Awaited:
+    ordinals = wait.ordinals.union(further)
+    has_fault = bool(list_lasting_waits(world, diagnosis.voters, diagnosis.faults, ordinals))
+    outdated = pod_templates.list_outdated(world)
+    is_updating = bool(outdated) and not pod_templates.has_failed(world)
+    updated = (pod.ordinal for pod in world.pods if pod.ordinal in ordinals and pod not in outdated)
+    is_suspect = is_updating and any(diagnosis.faults.get(ordinal) in CAUSED_BY_TEMPLATES for ordinal in updated)
+    return Awaited(ordinals, has_fault, is_suspect)
 
 
 def _describe_mutations(world: ObservedState) -> str:

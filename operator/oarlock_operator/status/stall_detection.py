@@ -17,7 +17,6 @@ from oarlock.cluster.copy_time import copy_seconds
 from oarlock.wire.admin_models import State
 
 from .. import names
-from ..api.status import NO_LASTING_EFFECT, WAIT_ENDS
 from ..backoff import LONGEST_SECONDS
 from ..diagnosis.diagnose import Diagnosis, iter_statuses
 from ..diagnosis.rotation import PATIENCE_SECONDS
@@ -115,14 +114,14 @@ def mark_if_stalled(
         return condition
     if stall.repeated:
         message = (
-            f"The operator keeps repeating a step that has {NO_LASTING_EFFECT}: {stall.repeated}. Check whether an "
+            f"The operator keeps repeating a step that has no lasting effect: {stall.repeated}. Check whether an "
             "admission webhook or another controller undoes it, and check the members' logs."
         )
-        return replace(condition, status=False, reason=STUCK, message=message)
+        return ConditionValue(condition.type, False, STUCK, message)
     if not _is_busy(world, condition):
         return condition
     if stall.seconds >= REFUSED_SECONDS and (refused := _explain_pod_rejection(world)):
-        waits = f" {condition.message}" if WAIT_ENDS in condition.message else ""
+        waits = f" {condition.message}" if condition.awaited.has_fault else ""
         return replace(condition, status=False, reason=PODS_REFUSED, message=refused + waits)
     patience = _choose_deadline_seconds(world, diagnosis, condition)
     if stall.seconds < patience:
@@ -193,12 +192,14 @@ def _inherited_seconds(world: ObservedState, diagnosis: Diagnosis, condition: Co
 
     If the timer started at zero, every operator restart would clear the reason `Stuck` although its cause remains.
     """
+    progress = world.cluster.status.progress  # An operator of release 0.7.0 stores none.
+    has_same_cause = not condition.status or progress is None or progress.stuck_reason == condition.reason
     for previous in world.cluster.status.conditions:
         if previous.type != "Progressing" or previous.observed_generation != world.cluster.generation:
             continue
         if previous.reason == PODS_REFUSED:
             return REFUSED_SECONDS
-        if previous.reason == STUCK and (not condition.status or f" {condition.reason}: " in previous.message):
+        if previous.reason == STUCK and has_same_cause:
             return _choose_deadline_seconds(world, diagnosis, condition)
     return 0.0
 

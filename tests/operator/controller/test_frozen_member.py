@@ -24,6 +24,7 @@ from tests.operator.lasting_faults import (
 
 from oarlock_kubectl.doctor.report import examine
 from oarlock_operator import names
+from oarlock_operator.api.status import ProgressStatus
 
 OTHER_CAUSES = re.compile("Isolated|network between|receives nothing|NetworkPolicy|wrong token|keeps running")
 
@@ -73,6 +74,7 @@ async def test_rotation_skips_the_member_after_five_minutes_and_it_rejoins(sim, 
     assert credentials(sim, HEALTHY) == before, "a volume snapshot must not lock the member out"
     assert "its disk has blocked it for five minutes" in condition_text(sim, "Progressing")
     assert f"For {SICK}, the wait ends when its disk responds again" in condition_text(sim, "Progressing")
+    assert any("the wait ends when" in finding.why for finding in examine(observe(sim)))
 
     skip_time(sim, 30)
     assert await come_to_rest(sim, reconcile)
@@ -82,6 +84,7 @@ async def test_rotation_skips_the_member_after_five_minutes_and_it_rejoins(sim, 
     heal(sim)
     assert await come_to_rest(sim, reconcile)
     assert (node_id in sim.working_voters(), faults(sim)) == (True, {})
+    assert status(sim).progress is None
     assert credentials(sim, SICK) == credentials(sim, HEALTHY)
 
 
@@ -118,6 +121,8 @@ async def test_every_report_gives_the_disk_as_the_only_cause(sim):
     await reconcile()
     assert f"{SICK} is unavailable, because its disk hangs" in condition_text(sim, "Progressing")
     assert not OTHER_CAUSES.search(condition_text(sim, "Progressing"))
+    assert status(sim).progress == ProgressStatus(waiting_for=(SICK,), waits_for_fault=True)
+    assert "CannotReplace" in [finding.code for finding in examine(observe(sim))]
 
 
 async def test_member_that_is_locked_out_is_replaced_on_a_new_volume(sim):

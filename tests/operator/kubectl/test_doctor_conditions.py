@@ -66,20 +66,29 @@ def operation(type_: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(
-    ("message", "status", "remedy"),
+    ("progress", "status", "remedy"),
     [
-        ("X. WaitingForPods: demo-2 (Pending)", operation("ScaleOut"), "describe pod demo-2"),
-        ("X. WaitingForPods: ", {**operation("ScaleOut"), "replicas": 1}, "scale raft/demo --replicas=1"),
-        ("X. RollingUpdate: ", {**operation("RollingUpdate"), "rollout": {"goodImage": "a:1"}}, '"image": "a:1"'),
-        ("X. RecoveryBlocked: ", {}, "--cancel"),
-        ("It has no lasting effect", {}, "mutatingwebhookconfigurations"),
+        ({"waitingFor": ["demo-2"]}, operation("ScaleOut"), "describe pod demo-2"),
+        ({}, {**operation("ScaleOut"), "replicas": 1}, "scale raft/demo --replicas=1"),
+        ({}, {**operation("RollingUpdate"), "rollout": {"goodImage": "a:1"}}, '"image": "a:1"'),
+        ({"stuckReason": "RecoveryBlocked"}, {}, "--cancel"),
+        ({"repeatsStep": True}, {}, "mutatingwebhookconfigurations"),
     ],
 )
-def test_a_stuck_operation_has_a_remedy(message: str, status: dict[str, Any], remedy: str) -> None:
-    stuck = {**condition("Progressing", "False", "Stuck"), "message": message}
-    (found,) = examine(changed(spec={"image": "a:2"}, status={**status, "conditions": [stuck]}))
-    assert found.why == message
+def test_a_stuck_operation_has_a_remedy(progress: dict[str, Any], status: dict[str, Any], remedy: str) -> None:
+    stuck = {**condition("Progressing", "False", "Stuck"), "message": "Any text."}
+    (found,) = examine(changed(spec={"image": "a:2"}, status={**status, "progress": progress, "conditions": [stuck]}))
+    assert found.why == "Any text."
     assert any(remedy in command for command in found.commands), found.commands
+
+
+def test_the_message_of_a_condition_selects_no_remedy() -> None:
+    def commands(message: str) -> tuple[str, ...]:
+        stuck = {**condition("Progressing", "False", "Stuck"), "message": message}
+        (found,) = examine(changed(status={"conditions": [stuck]}))
+        return found.commands
+
+    assert commands("X. RecoveryBlocked: demo-2 has no lasting effect; correct the spec or revert it") == commands("")
 
 
 def test_a_scheduled_failure_is_over_once_the_same_schedule_succeeds() -> None:
