@@ -2344,6 +2344,11 @@ spec:
                 - step
                 - startedTime
                 type: object
+              outageHash:
+                description: Hash of the Pod template that the spec requested when
+                  the operator found no leader. Only a different template is applied
+                  without a leader. It is unset while the cluster has a leader.
+                type: string
               progress:
                 description: Details of the condition Progressing for programs. It
                   is unset if there are none.
@@ -2470,6 +2475,11 @@ spec:
                     default: ""
                     description: Why the first updated member failed.
                     type: string
+                  goodClusterVersion:
+                    description: Highest cluster version that the last working Pod
+                      template is known to read.
+                    format: int32
+                    type: integer
                   goodHash:
                     default: ""
                     description: Hash of the last working Pod template.
@@ -2502,6 +2512,9 @@ spec:
                         maxProperties: 16
                         type: object
                     type: object
+                  goodTlsStage:
+                    description: TLS mode of the last working Pod template.
+                    type: string
                   revision:
                     default: ""
                     description: StatefulSet revision that contains the last working
@@ -2511,6 +2524,10 @@ spec:
                     description: Whether an unfinished scale-out is withdrawn until
                       the rolling update has finished.
                     type: boolean
+                  suspendedHash:
+                    description: Hash of the requested Pod template while its update
+                      is suspended for an outage.
+                    type: string
                 type: object
               rotateToken:
                 description: The most recent value of the oarlock.dev/rotate-token

@@ -58,6 +58,7 @@ E2E = {  # These are pytest's arguments for each scenario. Each scenario gets it
     "impairments": ("tests/e2e/scenarios/impairments.py",),
     "sick members": ("tests/e2e/scenarios/sick_members.py",),
     "frozen rotation": ("tests/e2e/scenarios/frozen_rotation.py",),
+    "updates in outages": ("tests/e2e/scenarios/updates_in_outages.py",),
     "repairs": ("tests/e2e/scenarios/repairs.py",),
     "diagnosis": ("tests/e2e/scenarios/diagnosis.py",),
     "recovery": ("tests/e2e/scenarios/recovery.py",),

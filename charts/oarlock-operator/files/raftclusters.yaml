@@ -1791,6 +1791,10 @@ spec:
                 description: Raft term of the leader.
                 format: int64
                 type: integer
+              outageHash:
+                type: string
+                description: Hash of the Pod template that the spec requested when the operator found no leader. Only a different
+                  template is applied without a leader. It is unset while the cluster has a leader.
               knownRevision:
                 type: integer
                 description: Highest revision that the operator has observed, rounded up to the next million. A quorum recovery
@@ -1964,6 +1968,16 @@ spec:
                     default: ''
                     description: Hash of the last working Pod template.
                     type: string
+                  goodTlsStage:
+                    type: string
+                    description: TLS mode of the last working Pod template.
+                  goodClusterVersion:
+                    type: integer
+                    description: Highest cluster version that the last working Pod template is known to read.
+                    format: int32
+                  suspendedHash:
+                    type: string
+                    description: Hash of the requested Pod template while its update is suspended for an outage.
                   failedHash:
                     default: ''
                     description: Hash of the Pod template that was rolled back because the first updated member failed.

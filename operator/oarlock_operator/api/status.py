@@ -233,6 +233,17 @@ class RolloutStatus(Model):
         Resources | None, Field(description="Compute resources in the last working Pod template.")
     ] = None
     good_hash: str = Field(default="", description="Hash of the last working Pod template.")
+    good_tls_stage: str | None = Field(default=None, description="TLS mode of the last working Pod template.")
+    good_cluster_version: Annotated[
+        int | None,
+        Field(
+            description="Highest cluster version that the last working Pod template is known to read.",
+            json_schema_extra={"format": "int32"},
+        ),
+    ] = None
+    suspended_hash: str | None = Field(
+        default=None, description="Hash of the requested Pod template while its update is suspended for an outage."
+    )
     failed_hash: str = Field(
         default="", description="Hash of the Pod template that was rolled back because the first updated member failed."
     )
@@ -387,6 +398,11 @@ class Status(Model):
         default="", description="Name of the leader's Pod. It is empty if the operator has found no leader."
     )
     term: Annotated[int, Field(description="Raft term of the leader.", json_schema_extra={"format": "int64"})] = 0
+    outage_hash: str | None = Field(
+        default=None,
+        description="Hash of the Pod template that the spec requested when the operator found no leader. Only a "
+        "different template is applied without a leader. It is unset while the cluster has a leader.",
+    )
     known_revision: Annotated[
         int | None,
         Field(

@@ -276,9 +276,9 @@ async def _prove_leader(
 async def _read_good_template(kube: Kube, cluster: Cluster, live: Manifest | None) -> Manifest | None:
     """Reads the last good Pod template from its ControllerRevision, but only if a rollback needs that template."""
     rollout = cluster.status.rollout
-    if rollout is None or not rollout.failed_hash or not rollout.revision or live is None:
+    if rollout is None or not (rollout.failed_hash or rollout.suspended_hash) or not rollout.revision:
         return None
-    if live["metadata"].get("annotations", {}).get(names.TEMPLATE_ANNOTATION) == rollout.good_hash:
+    if live and live["metadata"].get("annotations", {}).get(names.TEMPLATE_ANNOTATION) == rollout.good_hash:
         return None
     revision = await kube.get("apps/v1", "ControllerRevision", cluster.namespace, rollout.revision)
     return None if revision is None else pod_templates.parse_revision(revision)

@@ -38,7 +38,7 @@ async def find_template_rejection(kube: Kube, world: ObservedState) -> str:
         or not pod_templates.list_outdated(world)
     ):
         return ""
-    if pod_templates.has_failed(world):
+    if pod_templates.has_failed(world) or pod_templates.is_suspended(world):
         return ""  # A rollback to the last good template can only help.
     if why := pod_templates.find_obstacle(world):
         return why

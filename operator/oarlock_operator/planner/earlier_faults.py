@@ -58,7 +58,7 @@ def collect(world: ObservedState, diagnosis: Diagnosis) -> dict[str, str]:
     outdated, is_running = pod_templates.list_outdated(world), pod_templates.is_recorded(world)
     running = [seen.pod for seen in world.observations if seen.status and seen.pod.ordinal not in diagnosis.faults]
     proven = {pod.revision for pod in running} | {rollout.revision}
-    is_returning = rollout.good_hash == pod_templates.choose_desired(world).hash
+    is_returning = pod_templates.is_returning(world)
     if any(pod not in outdated and has_stayed_ready(world, pod) for pod in running):  # No rollback needs the evidence.
         proven |= {pod.revision for pod in outdated}
     for pod in running:

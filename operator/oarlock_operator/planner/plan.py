@@ -48,7 +48,14 @@ from .rules.displaced_voter import make_room_for_voter
 from .rules.divergence import wait_while_diverged
 from .rules.quorum_recovery import recover_quorum
 from .rules.remove_lost_members import remove_lost, reset_leftover
-from .rules.rolling_update import repair_pods, report_outdated_pods, report_refusal, report_rollback, roll_pods
+from .rules.rolling_update import (
+    explain_hold,
+    repair_pods,
+    report_outdated_pods,
+    report_refusal,
+    report_rollback,
+    roll_pods,
+)
 from .rules.scale_down import remove_members
 from .rules.scale_up import add_members, report_withdrawal, wait_for_learners
 from .rules.snapshots import plan_snapshot
@@ -155,8 +162,10 @@ def _wait_while_leaderless(world: ObservedState, diagnosis: Diagnosis) -> Decisi
     if diagnosis.leader is not None:
         return None
     if is_resuming(world):
-        return Wait("Resuming", "The members are starting. The membership cannot change until they elect a leader.")
-    return Wait("WaitingForLeader", "The cluster has no leader with a quorum, so the membership cannot change.")
+        wait = Wait("Resuming", "The members are starting. The membership cannot change until they elect a leader.")
+    else:
+        wait = Wait("WaitingForLeader", "The cluster has no leader with a quorum, so the membership cannot change.")
+    return replace(wait, message=f"{wait.message} {explain_hold(world, diagnosis)}".rstrip())
 
 
 def _wait_while_uncommitted(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:

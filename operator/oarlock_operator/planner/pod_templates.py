@@ -4,6 +4,7 @@ Invariants:
 
 * A new template is written to the StatefulSet only after its rolling update has been recorded in `status.operation`.
   Until then, any recreated Pod gets the old template.
+* Without a leader, the StatefulSet gets no template that is older than the outage, except for the last good one.
 * If the template changes during hibernation, the change is postponed. The cluster resumes with its old template, and is
   then updated Pod by Pod.
 * While the members run an old release, the desired template is the one that the StatefulSet has. It changes only in an
@@ -24,13 +25,14 @@ from ..diagnosis.copies import has_foreign_template
 from ..diagnosis.hibernation import START_SECONDS, is_resuming
 from ..diagnosis.kept_image import find_current_image, find_kept_image
 from ..diagnosis.old_release import find_old_release
+from ..diagnosis.outage import hash_request, predates_outage
 from ..diagnosis.tls_migration import can_reach_peers, choose_stage
 from ..resources import mutations, recorded_defaults
 from ..resources.statefulset import Template, build_template, read_requested_image
 from ..state.observed import ObservedState, Pod
 from ..state.pod_status import find_member_container
 from ..state.timing import describe_conflict, timing_of_pod, timing_of_spec
-from ..state.tls_stage import stage_of_template
+from ..state.tls_stage import TlsStage, stage_of_template
 from . import certificates, user_certificates
 
 
@@ -47,11 +49,30 @@ def has_failed(world: ObservedState) -> bool:
     return rollout is not None and bool(rollout.good_hash) and rollout.failed_hash == render_spec(world).hash
 
 
+def is_suspended(world: ObservedState) -> bool:
+    """Returns True if the last good template stands in for the spec's template until the cluster has a leader."""
+    rollout = world.cluster.status.rollout
+    if rollout is None or not rollout.good_hash or not rollout.suspended_hash:
+        return False
+    return rollout.suspended_hash == hash_request(world)
+
+
+def is_returning(world: ObservedState) -> bool:
+    """Returns True if the desired template is the last good one."""
+    rollout = world.cluster.status.rollout
+    return rollout is not None and rollout.good_hash == choose_desired(world).hash
+
+
+def is_held(world: ObservedState) -> bool:
+    """Returns True if no Pod may get the desired template, because that template is no repair for the outage."""
+    return predates_outage(world) and not is_returning(world)
+
+
 def choose_desired(world: ObservedState) -> Template:
-    """Returns the template that the spec requests, or the last good template if the requested template has failed."""
+    """Returns the template that the spec requests, or the last good one if the update has failed or is suspended."""
     if find_old_release(world):
         return render_spec(world) if world.statefulset is None else _read_live_template(world.statefulset)
-    if not has_failed(world):
+    if not has_failed(world) and not is_suspended(world):
         return render_spec(world)
     rollout = world.cluster.status.rollout
     assert rollout is not None
@@ -123,7 +144,7 @@ def is_starting(world: ObservedState) -> bool:
 
 
 def _is_update_postponed(world: ObservedState) -> bool:
-    return world.cluster.spec.hibernated or is_starting(world)
+    return world.cluster.spec.hibernated or is_starting(world) or is_held(world)
 
 
 def is_recorded(world: ObservedState) -> bool:
@@ -224,7 +245,7 @@ def uses_failed_template(world: ObservedState, pod: Pod) -> bool:
 def _find_last_good(world: ObservedState) -> Manifest:
     """Returns the last good template, from the StatefulSet or its ControllerRevision.
 
-    If neither has a usable template, the function builds a new template with the last good image and resources.
+    If neither has a usable template, the function builds one with the last good image, resources and TLS stage.
     """
     rollout, live = world.cluster.status.rollout, world.statefulset
     assert rollout is not None
@@ -235,10 +256,11 @@ def _find_last_good(world: ObservedState) -> Manifest:
     changes: dict[str, object] = {"image": rollout.good_image, "resources": rollout.good_resources}
     if world.cluster.status.held_class_version:  # A rollback must not activate the version that the user is leaving.
         changes["hold_class_version"] = True
+    stage = TlsStage(rollout.good_tls_stage or "")
     return build_template(
         world.cluster.with_spec(**changes),
         world.default_image,
-        choose_stage(world),
+        stage if stage and can_reach_peers(world, stage) else choose_stage(world),
         recorded_defaults.read_defaults(world),
     ).body
 

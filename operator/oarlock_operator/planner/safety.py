@@ -1,7 +1,7 @@
 """Decides whether a step may take voters away, by restarting or removing them. This module is pure.
 
 Every operation uses this one check. Only the repair of a Pod whose member cannot vote, or cannot elect a leader, does
-not (`rules/rolling_update.py`). See safety rule 60 (operations beside a fault).
+not (`rules/rolling_update/repair.py`). See safety rule 60 (operations beside a fault).
 """
 
 from __future__ import annotations

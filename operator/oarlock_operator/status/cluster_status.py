@@ -38,6 +38,7 @@ from ..diagnosis.diagnose import ClusterHealth, Diagnosis, iter_statuses
 from ..diagnosis.faults import name_fault
 from ..diagnosis.known_revision import compute_known_revision
 from ..diagnosis.old_release import is_downgraded
+from ..diagnosis.outage import compute_outage_hash
 from ..diagnosis.pod_diagnostics import describe_restart
 from ..planner import certificates, pod_templates
 from ..planner.actions import Decision
@@ -116,6 +117,7 @@ def build_status(
         cluster_id=diagnosis.cluster_id,
         leader=leader.pod.name if leader is not None else "",
         term=leading.term if leading is not None else cluster.status.term,
+        outage_hash=None if diagnosis.has_quorum else compute_outage_hash(world),
         known_revision=compute_known_revision(world),
         snapshot_now=snapshots.find_completed_request(world, diagnosis),
         rotate_token=request_of(world.children.get(f"Secret/{names.admin_secret(cluster.name)}")),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.operator.controller.support import condition_text, disruptions, running
+from tests.operator.controller.support import condition_text, disruptions, running, status
 from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.fake.controllers import ready
 
@@ -149,6 +149,7 @@ async def test_voter_that_finds_no_node_for_another_reason_causes_no_loop(networ
 async def test_drain_cannot_take_the_eviction_that_the_operator_has_prepared():
     sim, operator = await running(3)
     sim.cut_off = set(pods(sim))
+    await sim.run(1, operator)
     sim.edit(image="a:2")
     for _ in range(30):
         await sim.run(1, operator)
@@ -161,16 +162,19 @@ async def test_drain_cannot_take_the_eviction_that_the_operator_has_prepared():
 async def test_bad_image_reaches_only_one_member_of_a_cluster_without_a_leader(image):
     sim, operator = await running(3)
     sim.cut_off = set(pods(sim))
+    await sim.run(1, operator)
     sim.edit(image=image)
     for _ in range(30):
         sim.now += 30
         await sim.run(1, operator)
-    assert images(sim) == ["a:1", "a:1", image]
+    assert disruptions(sim) == [f"evict Pod/{NAME}-2", f"delete Pod/{NAME}-2"]
+    assert (images(sim), status(sim).rollout.good_image) == (["a:1"] * 3, "a:1")
 
 
 async def test_brief_loss_of_the_leader_does_not_override_the_budget():
     sim, operator = await running(3)
     sim.cut_off = set(pods(sim))
+    await sim.run(1, operator)
     sim.edit(image="a:2")
     await sim.run(8, operator)
     assert "EvictionRefused" in condition_text(sim, "Progressing")
@@ -181,6 +185,7 @@ async def test_budget_of_a_user_is_never_overridden():
     sim, operator = await running(3)
     sim.put({"kind": BUDGET[0], "metadata": {"name": "everything"}, "spec": {"minAvailable": 3, "selector": {}}})
     sim.cut_off = set(pods(sim))
+    await sim.run(1, operator)
     sim.edit(image="a:2")
     await sim.run(30, operator)
     assert "everything" in condition_text(sim, "Progressing")
@@ -193,6 +198,7 @@ async def test_rejected_budget_is_reported_and_blocks_no_repair():
     await isolate_third_member(sim, operator)
     assert "denied by a policy" in condition_text(sim, "Progressing")
     sim.cut_off = set(pods(sim))
+    await sim.run(1, operator)
     sim.edit(image="a:2")
     await sim.run(30, operator)
     assert images(sim) == ["a:2"] * 3

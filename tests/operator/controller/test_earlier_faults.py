@@ -119,8 +119,10 @@ async def test_displaced_update_is_rolled_back_after_all_members_have_crashed():
     sim.objects[names.KIND, "demo"]["status"]["operation"] |= {"type": "Replace", "target": "demo-1-0"}
     for ordinal in (0, 2):
         sim.delete_pod(ordinal)
-    await rest(sim, operator)
-    assert (images(sim), len(sim.working_voters())) == (["a:1"] * 3, 2)
+    await sim.run(10, operator)
+    assert (images(sim)[::2], len(sim.working_voters())) == (["a:1"] * 2, 2)
+    await rest(sim, operator)  # The update is tried again, but only on the Pod that has no Node.
+    assert (images(sim), len(sim.working_voters())) == (["a:1", "a:crash", "a:1"], 2)
 
 
 async def test_no_healthy_member_gets_an_image_that_has_failed_on_the_sick_member():

@@ -79,6 +79,7 @@ async def test_update_restarts_no_member_that_the_quorum_needs(impaired):
 async def test_impaired_member_does_not_block_the_repair_of_a_cluster_without_a_leader():
     sim, operator = await running(3)
     sim.cut_off, sim.impaired = set(PODS), {"demo-1": "disk_hung"}
+    await sim.run(1, operator)
     sim.edit(image="a:2")
     await sim.run(60, operator)
     assert sorted(restarted(sim)) == list(PODS)

@@ -16,6 +16,7 @@ from tests.operator.planner.support import ids
 
 from oarlock.version import __version__
 from oarlock.wire.admin_models import State
+from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.diagnosis import old_release
@@ -55,7 +56,10 @@ async def old_cluster(size: int = 3, **spec: Any) -> tuple[Sim, Reconciler]:
         without_gate(patch)
         for image in ("a:0.5.0", OLD):
             await (await sim.run(25, sim.reconciler(image=image))).close()
-    assert (images(sim), progressing(sim), status(sim).rollout.good_image) == ({OLD}, IDLE, "a:0.5.0")
+    assert (images(sim), progressing(sim), status(sim).rollout.good_image) == ({OLD}, IDLE, OLD)
+    rollout = sim.objects[names.KIND, NAME]["status"]["rollout"]  # An old operator keeps the earlier template's record.
+    rollout |= {"goodImage": "a:0.5.0", "goodHash": "of-0.5.0", "revision": "demo-0.5.0"}
+    del rollout["goodClusterVersion"]
     sim.writes.clear()
     sim.calls.clear()
     return sim, sim.reconciler(image=NEW)

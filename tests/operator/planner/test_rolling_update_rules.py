@@ -161,7 +161,9 @@ def test_followers_are_restarted_one_by_one_and_the_leader_last() -> None:
     assert isinstance(last, Transfer)
     assert last.target in (node_id(1), node_id(2))
     assert removed(decide(rolling(1, 2, leader=1))) == 0
-    assert isinstance(decide(rolling(0, 1, 2)), WriteOperation)  # done: the slot is cleared
+    saved = decide(rolling(0, 1, 2)).rollout
+    assert (saved.good_image, saved.revision) == ("a:2", REVISION)
+    assert decide(rolling(0, 1, 2, status={"rollout": saved})).operation is None
 
 
 def test_leadership_is_transferred_to_the_member_with_the_longest_log() -> None:
@@ -410,7 +412,8 @@ def test_template_that_one_member_runs_successfully_is_not_rolled_back() -> None
 
 def test_no_rollback_happens_without_a_last_good_template() -> None:
     late = {**PULL, "created": NOW - 3600}
-    found = rolling(2, statuses={2: None}, pods={2: late}, status={"rollout": RolloutStatus()})
+    pods = {0: {"ready": False}, 1: {"ready": False}, 2: late}
+    found = rolling(2, statuses={2: None}, pods=pods, status={"rollout": RolloutStatus()})
     assert not isinstance(decide(found), WriteRollout)
 
 
@@ -486,9 +489,11 @@ def test_changing_or_reverting_the_template_clears_the_failed_hash() -> None:
 
 def test_unfinished_template_never_becomes_the_rollback_target() -> None:
     """From a:1 over a half-done a:2 to a:3: back is a:1."""
-    half = world(image="a:3", live_image="a:2", status={"operation": operation("a:2"), "rollout": good("a:1")})
-    action = decide(half)
-    assert isinstance(action, WriteOperation)
+    status = {"operation": operation("a:2"), "rollout": good("a:1")}
+    assert isinstance(
+        decide(world(image="a:3", live_image="a:2", status=status, pods={0: {"revision": OLD}})), WriteOperation
+    )
+    assert decide(world(image="a:3", live_image="a:2", status=status)).rollout.good_image == "a:2", "all Pods have it"
     down = dict.fromkeys(range(3))
     never = world(image="a:2", live_image="bad:1", leader=None, statuses=down, pods=dict.fromkeys(range(3), PULL))
     assert isinstance(decide(never), WriteOperation)  # and no rollout with bad:1 in it
