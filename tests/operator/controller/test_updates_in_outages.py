@@ -22,7 +22,10 @@ from oarlock_operator.planner.rules.rolling_update.handlers import HANDLERS
 from oarlock_operator.planner.rules.rolling_update.states import UpdateState
 from oarlock_operator.state.tls_stage import TlsStage, stage_of_template
 
-FAILED_SEEDS = (3, 5, 6, 10, 13, 16, 21, 22, 30, 46, 55)
+FAILED_SEEDS = (
+    *(3, 5, 6, 8, 10, 11, 13, 15, 16, 18, 21, 22, 24, 28, 29),
+    *(30, 31, 32, 33, 39, 41, 44, 46, 47, 51, 52, 53, 55, 56, 57),
+)
 
 
 def images(sim):
@@ -61,7 +64,7 @@ def convert_to_previous_release(sim, rollout=None):
     stored.pop("outageHash", None)
 
 
-@pytest.mark.parametrize("seed", [*range(100, 110), *FAILED_SEEDS])
+@pytest.mark.parametrize("seed", [*range(100, 105), *FAILED_SEEDS])
 def test_updates_beside_outages_keep_every_property(seed):
     assert update_fuzzer.run_seed(seed)[1] == ""
 
