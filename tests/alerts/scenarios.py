@@ -54,6 +54,7 @@ ELSEWHERE = {  # `make test-long PART=alerts` runs these, too
     "OarlockActivationHeld warning": RELEASE,
     "OarlockClusterDegraded warning": CONDITIONS,
     "OarlockResourceStalled warning": CONDITIONS,
+    "OarlockLeaderUnreachable warning": CONDITIONS,
     "OarlockBackupTooOld warning": "tests/operator/backups/test_backups.py::"
     "test_a_backup_is_overdue_from_its_time_until_one_succeeds",
 }

@@ -10,8 +10,10 @@ from tests.charts.alerting import Scenario, fires_once
 from tests.charts.rendering import OPERATOR
 from tests.operator.controller.support import AuthSim
 from tests.operator.fake.cluster import FakeKube, Sim
+from tests.operator.lasting_faults import healthy_cluster
 from tests.operator.status.support import MachineSim, wait_for_result
 
+from oarlock_operator import names
 from oarlock_operator.controller.unserved_users import UnservedUsersReconciler
 
 pytestmark = pytest.mark.skipif(not shutil.which("promtool"), reason="needs Prometheus (Debian: prometheus)")
@@ -22,11 +24,14 @@ async def test_exported_conditions_fire_their_alerts(tmp_path: Path) -> None:
     migration.edit(image="a:2")
     migration.upgrade = {"class_version_failure": "it raised KeyError"}
     user.add_user("web", namespace="unlisted")
+    hidden_leader = await healthy_cluster(3)
+    hidden_leader.hidden.add(names.member_name(hidden_leader.group().leader))
     faults = {
         "OarlockRolloutStalled": Sim(1, spec={"image": "bad:1"}),
         "OarlockMigrationFailed": migration,
         "OarlockClusterDegraded": Sim(3, nodes=1),
         "OarlockResourceStalled": user,
+        "OarlockLeaderUnreachable": hidden_leader,
     }
     for alert, sim in faults.items():
         operator = sim.reconciler()
