@@ -464,7 +464,7 @@ class KnownClusterModel(_Response):
 class FactsModel(_Response):
     """What a member knows about its own health, whatever its state is."""
 
-    can_vote: bool  # Whether it takes part in Raft. A learner does, and votes as soon as it is promoted.
+    can_vote: bool  # Whether it participates in Raft. A learner does, and votes as soon as it is promoted.
     can_store: bool  # False if its storage has failed, or if a block, damage or a lack of space keeps it behind.
     is_isolated: bool  # Whether it is a voter that has had no contact with a leader for two election timeouts.
     disk: str  # ok | slow | hung | full | failed, or unknown if the member has stopped using its disk.

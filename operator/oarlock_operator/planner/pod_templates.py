@@ -50,7 +50,7 @@ def has_failed(world: ObservedState) -> bool:
 
 
 def is_suspended(world: ObservedState) -> bool:
-    """Returns True if the last good template stands in for the spec's template until the cluster has a leader."""
+    """Returns True if the last good template replaces the spec's template until the cluster has a leader."""
     rollout = world.cluster.status.rollout
     if rollout is None or not rollout.good_hash or not rollout.suspended_hash:
         return False

@@ -29,7 +29,7 @@ class UpdateState(StrEnum):
     ROLLING_BACK = "RollingBack"  # The spec's template has failed, and the Pods return to the last good template.
     ROLLED_BACK = "RolledBack"  # The working members run the last good template instead of the spec's.
     HELD = "Held"  # The cluster has no leader, and the spec's template is older than the outage.
-    SUSPENDED = "Suspended"  # The last good template stands in for the spec's until the cluster has a leader.
+    SUSPENDED = "Suspended"  # The last good template replaces the spec's until the cluster has a leader.
 
 
 @dataclass(frozen=True)
