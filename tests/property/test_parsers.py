@@ -409,6 +409,9 @@ class Owner:
     def deliver(self, message: PeerMessage) -> None:
         self.delivered.append(message)
 
+    async def check_release(self, response: Handshake, address: DialAddress) -> None:
+        pass
+
     def admit_response(self, response: Handshake) -> None:
         pass
 
