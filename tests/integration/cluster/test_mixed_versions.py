@@ -1,4 +1,4 @@
-"""Members of the previous release and of this one form one cluster, whoever leads, and read each other's disks.
+"""Members of the previous release and of this one form one cluster under either leader, and share a disk format.
 
 See rule 34 (mixed versions). `test_skipped_release.py` and `test_recorded_data.py` cover the older releases.
 """
