@@ -9,6 +9,7 @@ from typing import Final
 from oarlock.base.text import decode_text
 
 SECRET_BYTES: Final = 32
+MIN_NEW_TOKEN_CHARACTERS: Final = 16
 
 
 def decode_token(data: bytes) -> str:
@@ -19,6 +20,15 @@ def decode_token(data: bytes) -> str:
     if not token.isascii() or not token.isprintable() or " " in token:
         raise ValueError("the token must be one word of visible ASCII characters")
     return token
+
+
+def check_new_token(token: str) -> None:
+    """Raises ValueError if `token` is too short for a new cluster. An existing cluster keeps its token."""
+    if len(token) < MIN_NEW_TOKEN_CHARACTERS:
+        raise ValueError(
+            f"the cluster token of a new cluster needs at least {MIN_NEW_TOKEN_CHARACTERS} characters, because it"
+            " grants access to all data; generate a random token"
+        )
 
 
 def generate_client_token(name: str) -> str:

@@ -21,7 +21,7 @@ import google_crc32c
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, EXTRACTED_NEEDS_JUMP, MAX_REVISION, RevisionJump, first_revision
 from oarlock.machine.applied_metadata import StatePosition, read_position, write_configuration, write_position
 from oarlock.machine.apply import OwnTrees
-from oarlock.machine.auth.tokens import delete_tokens
+from oarlock.machine.auth.tokens import AuthSession, delete_tokens, read_auth_state
 from oarlock.machine.environment import Environment, StateContent
 from oarlock.machine.errors import CannotRestore
 from oarlock.machine.file.meta_page import first_data_offset
@@ -61,6 +61,7 @@ def restore(
     keep_revision: bool = False,
     jump: RevisionJump = DEFAULT_JUMP,
     after_term: int = 0,
+    authentication: bool | None = None,
 ) -> RestoredState:
     """Converts the closed file at `path`, in place, into the initial state of a new cluster with `configuration`.
 
@@ -68,6 +69,8 @@ def restore(
     are restored. If authentication was enabled, it stays enabled, but all tokens are revoked unless `keep_tokens` is
     set. Normally the revision jumps ahead, as `jump` specifies. With `keep_revision`, the revision stays the
     same, and the history stays readable. The new term exceeds both the term of the state and `after_term`.
+
+    If the backup has authentication disabled, `authentication=True` enables it, and False records the opt-out.
 
     Idempotency records are normally kept, because the restored state includes the writes that they record. Without the
     records, a retry would apply a write twice. The records are dropped in two cases:
@@ -105,6 +108,9 @@ def restore(
             position, placed = _reset_metadata(
                 own, trees, configuration, after_term, keep_tokens=keep_tokens, keep_records=not prefix and not is_old
             )
+            auth = AuthSession(trees.txn, own.state, read_auth_state(trees.txn, own.state))
+            if authentication is not None and not auth.state.on:
+                auth.switch(position.index, on=authentication, records_opt_out=True)
             machine.prepare_restore(trees, later, prefix)
         with bounded_read_ahead(path), environment.reader() as trees:
             revision, content = machine.head(trees).revision, before.content
@@ -123,7 +129,7 @@ def restore(
         environment.close()
         path.with_name(path.name + "-lock").unlink(missing_ok=True)
     return RestoredState(
-        StateContent(position.applied, placed, position.cluster_version), revision, *content, before.access.switched_at
+        StateContent(position.applied, placed, position.cluster_version), revision, *content, auth.state.switched_at
     )
 
 

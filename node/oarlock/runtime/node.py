@@ -355,9 +355,17 @@ class Node:
 
     # -- admin operations -------------------------------------------------------------------------------------------
 
-    async def bootstrap(self, request_id: str, cluster_id: str, min_voters: int, *, force_empty: bool = False) -> str:
+    async def bootstrap(
+        self,
+        request_id: str,
+        cluster_id: str,
+        min_voters: int,
+        *,
+        force_empty: bool = False,
+        authentication: bool | None = None,
+    ) -> str:
         return await cluster_operations.bootstrap(
-            self.lifecycle, request_id, cluster_id, min_voters, force_empty=force_empty
+            self.lifecycle, request_id, cluster_id, min_voters, force_empty=force_empty, authentication=authentication
         )
 
     async def receive_backup(self, digest: str, size_bytes: int, parts: AsyncIterator[bytes]) -> None:

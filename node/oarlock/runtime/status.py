@@ -94,6 +94,7 @@ class NodeStatus:
     pod_uid: str | None
     volume_uid: str | None
     access_rights: bool
+    auth_opted_out: bool
     frozen_by: str | None  # the ID of the request that holds the freeze
     recovered_from: str | None  # the previous cluster ID, if this member was the survivor of a quorum recovery
     scope: str | None = None
@@ -190,6 +191,7 @@ def status_of(lifecycle: Lifecycle) -> NodeStatus:
         or identity.pod_uid,  # A copy does not write its Pod UID to the identity file, so the setting is used.
         volume_uid=identity.volume_uid,
         access_rights=lifecycle.auth.state.on and 0 < lifecycle.auth.state.switched_at <= identity.access_at,
+        auth_opted_out=lifecycle.auth.state.is_opted_out,
         frozen_by=identity.frozen.request_id if identity.frozen is not None else None,
         recovered_from=identity.succession.old_cluster_id if identity.succession is not None else None,
         scope=parts.settings.effective_scope or None,

@@ -8,6 +8,8 @@ Invariants:
   quorum recovery (safety rule 37) writes the newer format FROZEN_FORMAT, so that an older release cannot run the
   member. A member also writes FROZEN_FORMAT while it restores a backup. If an older release could open the directory
   before the restore has finished, it would bootstrap an empty cluster.
+* Until the first log entries of a cluster with authentication are durable, the member writes SECURING_FORMAT. An older
+  release would finish that bootstrap without enabling authentication (safety rule 36, replicated permissions).
 """
 
 from __future__ import annotations
@@ -24,6 +26,8 @@ from oarlock.storage.errors import Corrupt, NewerFormat
 FORMAT_VERSION = 1
 FROZEN_FORMAT = 2
 """The format version that is written while a member is frozen, or a quorum recovery or restore is unfinished."""
+SECURING_FORMAT = 3
+"""The format version that is written while the bootstrap of an empty cluster with authentication is unfinished."""
 INCARNATION_DIGITS = 16
 _NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,109}[a-z0-9])?")
 
@@ -62,6 +66,11 @@ class BootstrapRecord(Struct, frozen=True):
     min_voters: int
     done: bool = False
     restored: RestoreRecord | None = None
+    authentication: bool | None = None  # See `BootstrapRequest`. Releases up to 0.7 ignore this field and may drop it.
+
+    def has_same_auth(self, authentication: bool | None) -> bool:
+        """False and None count as equal, because a retry omits the field for a member of an earlier release."""
+        return bool(self.authentication) == bool(authentication)
 
 
 class SuccessionRecord(Struct, frozen=True):
@@ -152,12 +161,17 @@ def verify_checksum(data: bytes, description: str) -> bytes:
     return line
 
 
+def _format_of(identity: Identity) -> int:
+    if (bootstrap := identity.bootstrap) is not None and not bootstrap.done:
+        if bootstrap.restored is not None:
+            return FROZEN_FORMAT
+        if bootstrap.authentication:
+            return SECURING_FORMAT
+    return FORMAT_VERSION if identity.frozen is None and not identity.pending_successor else FROZEN_FORMAT
+
+
 def encode_identity(identity: Identity) -> bytes:
-    bootstrap = identity.bootstrap
-    is_restoring = bootstrap is not None and bootstrap.restored is not None and not bootstrap.done
-    fits_base_format = identity.frozen is None and not identity.pending_successor and not is_restoring
-    format_version = FORMAT_VERSION if fits_base_format else FROZEN_FORMAT
-    return add_checksum(msgspec.json.encode(msgspec.structs.replace(identity, format=format_version)))
+    return add_checksum(msgspec.json.encode(msgspec.structs.replace(identity, format=_format_of(identity))))
 
 
 def decode_identity(data: bytes) -> Identity:
@@ -165,10 +179,10 @@ def decode_identity(data: bytes) -> Identity:
     line = verify_checksum(data, "the identity file")
     try:
         version = msgspec.json.decode(line, type=_Version).format
-        if version > FROZEN_FORMAT:
+        if version > SECURING_FORMAT:
             raise NewerFormat(
                 f"the data directory has format version {version}, but this version of Oarlock reads only formats up to"
-                f" {FROZEN_FORMAT}"
+                f" {SECURING_FORMAT}"
             )
         return msgspec.structs.replace(msgspec.json.decode(line, type=Identity), format=FORMAT_VERSION)
     except msgspec.MsgspecError as error:

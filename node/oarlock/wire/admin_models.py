@@ -135,9 +135,14 @@ class BootstrapRequest(_NewClusterRequest):
     If `restore` is set, the cluster starts with the data of a backup.
 
     A member whose status has `known_cluster` creates an empty cluster only if `force_empty` is true.
+
+    If `authentication` is true, the cluster requires a client token from the start. `POST /admin/access` then issues
+    the administrator's token. If it is false, the cluster records that its owner has opted out. A restore never
+    disables the authentication of its backup. Omit the field for a member of release 0.7.0, which rejects it.
     """
 
     force_empty: bool | None = None
+    authentication: bool | None = None
 
 
 class RestoredModel(_Response):
@@ -517,6 +522,7 @@ class StatusResponse(_Response):
     restricted_tables: list[str] = []
     failing_periodic_commands: list[str] = []  # The periodic commands whose latest run failed on this member.
     access_rights: bool = False  # Whether this member requires client tokens, and will still do so after a restart.
+    auth_opted_out: bool = False  # Whether authentication is disabled because the cluster's owner has requested that.
     certificate: CertificateModel | None = None  # None if the member does not use TLS.
     frozen_by: str | None = None  # The ID of the request that froze this member.
     recovered_from: str | None = None  # The old effective cluster ID, if the cluster was recovered on this member.

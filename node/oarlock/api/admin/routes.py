@@ -116,10 +116,19 @@ async def bootstrap(request: Request, body: BootstrapRequest) -> Response:
     node = node_of(request)
     arguments, restored = (body.request_id, body.cluster_id, body.min_voters), None
     if body.restore is None:
-        cluster_id = await node.bootstrap(*arguments, force_empty=bool(body.force_empty))
+        cluster_id = await node.bootstrap(
+            *arguments, force_empty=bool(body.force_empty), authentication=body.authentication
+        )
     else:
         restore = body.restore
-        source = RestoreSource(restore.digest, restore.prefix, restore.keep_tokens, restore.keep_revision, restore.jump)
+        source = RestoreSource(
+            restore.digest,
+            restore.prefix,
+            restore.keep_tokens,
+            restore.keep_revision,
+            restore.jump,
+            body.authentication,
+        )
         cluster_id, summary = await node.restore(*arguments, source)
         restored = RestoredModel(revision=summary.revision, keys=summary.keys, content_hash=summary.content_hash)
     return json_response(BootstrapResponse(cluster_id=cluster_id, node_id=node.node_id, restored=restored))

@@ -24,6 +24,7 @@ from oarlock.cli.backup.backup_file import open_backup
 from oarlock.cli.cluster import bootstrap_from_backup
 from oarlock.cli.cluster.bootstrap_from_backup import RestoreOptions
 from oarlock.cli.cluster.formation import Created, FirstMember, not_empty
+from oarlock.cli.cluster.protection import adapt_request
 from oarlock.cli.output import CommandError, print_note
 from oarlock.cli.private_directory import private_directory
 from oarlock.errors import CallError
@@ -44,6 +45,7 @@ class _Plan(msgspec.Struct):
     timeline: str | None
     restore: dict[str, Any] | None = None  # the parameters of the last bootstrap request that may have been sent
     advice: list[str] = []
+    has_auth: bool = False  # whether authentication was enabled at the point
 
 
 def restore_point(
@@ -69,8 +71,9 @@ def _repeat_request(admin: AdminClient, url: str, body: dict[str, Any], plan: _P
     """Returns None if the member needs the data again. A member that another request bootstrapped rejects this one."""
     if plan.restore is None:
         return None
+    request = adapt_request(admin, url, body, backup_has_auth=plan.has_auth)
     try:
-        return bootstrap_from_backup.request(admin, url, body, plan.restore)
+        return bootstrap_from_backup.request(admin, url, request, plan.restore)
     except CallError as error:
         if error.problem.get("code") == "no_such_backup":
             return None
@@ -100,10 +103,13 @@ def _bootstrap(
             extracted, owner = extract(reader, plan.target, plan.timeline, file), reader.text(OWNER)
         print_note(f"restoring revision {extracted.revision}: the state at {extracted.time}")
         with open_backup(str(file), options.prefix, receiver_verifies=True) as backup:
+            plan.has_auth = backup.report.access.on
+            request = adapt_request(admin, url, body, backup_has_auth=plan.has_auth)
             plan.restore = bootstrap_from_backup.upload(admin, url, backup, options)
-            plan.advice = [*bootstrap_from_backup.advise(backup, options), _advise_on_archiver(owner)]
+            advice = bootstrap_from_backup.advise(backup, options, enables_auth=body["authentication"])
+            plan.advice = [*advice, _advise_on_archiver(owner)]
             _save(path, plan)
-            response = bootstrap_from_backup.request(admin, url, body, plan.restore)
+            response = bootstrap_from_backup.request(admin, url, request, plan.restore)
             bootstrap_from_backup.check_result(response, backup, options)
     return response
 

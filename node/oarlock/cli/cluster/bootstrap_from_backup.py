@@ -14,6 +14,7 @@ import httpx
 from oarlock.admin_client.client import AdminClient
 from oarlock.cli.backup.backup_file import LARGE_BYTES, BackupFile
 from oarlock.cli.backup.revision_options import revision_notes
+from oarlock.cli.cluster.protection import CREDENTIALS_ADVICE
 from oarlock.cli.output import UNKNOWN, CommandError, print_note
 from oarlock.cli.safe_text import plural
 from oarlock.client.diagnostics import call_error, check_port, connect_failed, no_response, problem_of
@@ -97,9 +98,11 @@ def check_result(response: BootstrapResponse, backup: BackupFile, options: Resto
         )
 
 
-def advise(backup: BackupFile, options: RestoreOptions) -> Iterator[str]:
+def advise(backup: BackupFile, options: RestoreOptions, *, enables_auth: bool) -> Iterator[str]:
     """Says what has happened to the credentials, and what the user must do about them."""
     access, etcd = backup.report.access, backup.etcd
+    if enables_auth and not access.on:
+        yield f"the restore has enabled authentication, so {CREDENTIALS_ADVICE}"
     if etcd is not None:
         if options.keep_tokens and etcd.users:
             yield f"imported etcd's users ({etcd.users}) and roles ({etcd.roles}), with their passwords"

@@ -20,7 +20,7 @@ from oarlock.cli.backup.archive_access import (
 )
 from oarlock.cli.backup.backup_file import open_backup
 from oarlock.cli.backup.revision_options import BumpRevisionOption, MinRevisionOption
-from oarlock.cli.cluster import bootstrap_from_backup
+from oarlock.cli.cluster import bootstrap_from_backup, protection
 from oarlock.cli.cluster.bootstrap_from_archive import ArchivePoint, restore_point
 from oarlock.cli.cluster.bootstrap_from_backup import RestoreOptions
 from oarlock.cli.cluster.formation import RESUME, Created, form_cluster, read_statuses
@@ -81,6 +81,17 @@ def bootstrap(
             " of that cluster first, or clients may use both clusters.",
         ),
     ] = False,
+    no_auth: Annotated[
+        bool,
+        typer.Option(
+            "--no-auth",
+            help="Do not enable authentication, so that every client has full access. A restore never disables the"
+            " authentication of its backup.",
+        ),
+    ] = False,
+    plaintext: Annotated[
+        bool, typer.Option("--plaintext", help="Accept members without TLS, which send data and tokens unencrypted.")
+    ] = False,
     backup: Annotated[
         str | None,
         typer.Option(
@@ -134,19 +145,21 @@ def bootstrap(
     would replace a cluster that has lost all its disks with an empty one. If only some members have lost their data,
     use `oarlock member replace`.
 
+    The members must use TLS, and the cluster requires a client token from the start. Run `oarlock cluster certificates`
+    before you start the members, and `oarlock cluster credentials` after this command.
+
     With --archive, the command restores a time, a revision or the latest point. It needs twice the size of the data in
     TMPDIR.
 
-    With --from, the backup is verified and then restored into the new cluster. If authentication was enabled in the
-    backup, it stays enabled. Run `oarlock auth enable` afterward to issue a new administrator token. The new cluster
-    starts at a much higher revision than the backup, unless you give --keep-revision. An etcd snapshot is first
-    converted to Oarlock's format, which needs temporary space in TMPDIR.
+    With --from, the backup is verified and then restored into the new cluster. The new cluster starts at a much higher
+    revision than the backup, unless you give --keep-revision. An etcd snapshot is first converted to Oarlock's format,
+    which needs temporary space in TMPDIR.
 
     Examples:
 
-      oarlock cluster bootstrap --token-file token
+      oarlock cluster bootstrap -p https://10.0.0.1:2380,https://10.0.0.2:2380,https://10.0.0.3:2380 --token-file token
 
-      oarlock cluster bootstrap -p http://10.0.0.1:2380,http://10.0.0.2:2380,http://10.0.0.3:2380 --token-file token
+      oarlock cluster bootstrap --plaintext --no-auth --token-file token
 
       oarlock cluster bootstrap --from backup.snapshot -p URL1,URL2,URL3 --token-file token
 
@@ -170,14 +183,19 @@ def bootstrap(
             " with --peer",
             USAGE,
         )
+    if not plaintext:
+        protection.check_peer_urls(urls)
+    protection.check_token(token_file)
     default_seconds = 86_400.0 if restores else 120.0 if len(urls) > 1 else 30.0
     admin = connect_admin(urls, token_file, timeout or default_seconds, one_cluster=False)
     min_voters = max(min_voters, len(urls))
-    body = {"request_id": request_id, "cluster_id": cluster_id, "min_voters": min_voters}
+    body = {"request_id": request_id, "cluster_id": cluster_id, "min_voters": min_voters, "authentication": not no_auth}
     resume = RESUME
 
     def prepare_single_member() -> None:
         members = read_statuses(admin, urls)
+        if not plaintext:
+            protection.check_advertised_urls(members)
         if restores:
             check_no_running_cluster(admin, members)
 
@@ -186,7 +204,7 @@ def bootstrap(
             request = request | {"force_empty": True}
         return _create(admin, url, backup, request, options)
 
-    form = partial(form_cluster, admin, urls, restores=restores, force_empty=force_empty)
+    form = partial(form_cluster, admin, urls, restores=restores, force_empty=force_empty, plaintext=plaintext)
     if archive is None and len(urls) == 1 and request_id is None:
         body["request_id"] = str(uuid.uuid4())
         resume += f", and add --request-id {body['request_id']}"
@@ -257,10 +275,13 @@ def _create(
     """Bootstraps one member, with the backup `name` if there is one."""
     if name is None:
         what = f"bootstrap (--request-id {body['request_id']})"
-        return admin.post(url, "/admin/bootstrap", body, BootstrapResponse, what=what), []
+        request = protection.adapt_request(admin, url, body, backup_has_auth=False)
+        advice = [protection.CREDENTIALS_ADVICE] if body["authentication"] else []
+        return admin.post(url, "/admin/bootstrap", request, BootstrapResponse, what=what), advice
     with open_backup(name, options.prefix, with_users=options.keep_tokens, receiver_verifies=True) as backup:
         before_upload()
+        request = protection.adapt_request(admin, url, body, backup_has_auth=backup.report.access.on)
         restore = bootstrap_from_backup.upload(admin, url, backup, options)
-        response = bootstrap_from_backup.request(admin, url, body, restore)
+        response = bootstrap_from_backup.request(admin, url, request, restore)
         bootstrap_from_backup.check_result(response, backup, options)
-        return response, list(bootstrap_from_backup.advise(backup, options))
+        return response, list(bootstrap_from_backup.advise(backup, options, enables_auth=body["authentication"]))

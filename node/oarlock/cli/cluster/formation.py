@@ -19,6 +19,7 @@ from oarlock.admin_client.first_member import check_no_known_cluster, member_to_
 from oarlock.admin_client.membership_edits import member_of
 from oarlock.cli.cluster.bootstrap_from_backup import EMBEDDED_ADVICE, NOT_EMPTY_CODES, is_embedded
 from oarlock.cli.cluster.member import add_member
+from oarlock.cli.cluster.protection import check_advertised_urls
 from oarlock.cli.cluster.running_cluster import check_no_running_cluster
 from oarlock.cli.output import UNKNOWN, CommandError, print_note
 from oarlock.cluster.quorum_size import spare_voters
@@ -45,13 +46,17 @@ def form_cluster(
     *,
     restores: bool,
     force_empty: bool,
+    plaintext: bool,
 ) -> Created:
     """Returns the result of `create` once all members are voters. Raises CallError.
 
     `body` is the bootstrap request, whose `request_id` may be None. `create` sends that request to the first member.
     `force_empty` permits members that know of an existing cluster. So does `restores`, if that cluster has no leader.
+    `plaintext` permits members that advertise URLs without TLS.
     """
     members = read_statuses(admin, urls)
+    if not plaintext:
+        check_advertised_urls(members)
     _check_compatible(members)
     _check_quorum(members)
     url, *others = ordered = sorted(members, key=lambda url: members[url].node_id)

@@ -24,7 +24,7 @@ from urllib.parse import quote, unquote
 import msgspec
 from msgspec import Struct
 
-from oarlock.cluster.versions import PERMISSION_BYTES_SINCE
+from oarlock.cluster.versions import OPT_OUT_SINCE, PERMISSION_BYTES_SINCE
 from oarlock.machine import state_records
 from oarlock.machine.auth.permission_sizes import MAX_PERMISSION_BYTES, size_of_token
 from oarlock.machine.auth.roles import Role, own_permissions, resolve
@@ -157,6 +157,11 @@ class AuthState:
     former: frozenset[int] = frozenset()  # the numbers of replaced tokens whose secrets are still valid
     roles: Mapping[str, Role] = field(default_factory=dict)
     size_bytes: int = 0  # the sum of the sizes of all tokens and roles
+
+    @property
+    def is_opted_out(self) -> bool:
+        """Whether authentication is disabled on request, as opposed to never having been considered."""
+        return not self.on and self.switched_at > 0
 
     def may_grow(self, growth_bytes: int, cluster_version: int) -> bool:
         """A state from an earlier cluster version can exceed the limit, and must still accept all other changes."""
@@ -304,11 +309,12 @@ class AuthSession:
             issued = yield from self._issue(msgspec.structs.replace(change.issue, replace=True), context)
             if issued.status not in (Status.CREATED, Status.OK):
                 return issued
-        self.switch(context.index, on=change.on)
+        self.switch(context.index, on=change.on, records_opt_out=context.cluster_version >= OPT_OUT_SINCE)
         return Result(Status.OK, 0)
 
-    def switch(self, index: int, *, on: bool) -> None:
-        if on != self.state.on:
+    def switch(self, index: int, *, on: bool, records_opt_out: bool = False) -> None:
+        """With `records_opt_out`, the first request to disable authentication counts even if it was never enabled."""
+        if on != self.state.on or (records_opt_out and not self.state.switched_at):
             self.state = replace(self.state, on=on, switched_at=index)
             self._write_metadata()
 

@@ -12,6 +12,9 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from oarlock.base.event_logging import log
+from oarlock.cluster.versions import OLDEST_SERVED_VERSION
+from oarlock.machine.auth.tokens import SwitchAuth, encode_change
+from oarlock.machine.command import MEMBER, Batch, Command, encode_batch
 from oarlock.peers.client import HandshakeRejected, PeerDisconnected, PeerUnreachable
 from oarlock.peers.transport import Transport
 from oarlock.raft.core import Core
@@ -25,18 +28,26 @@ from oarlock.storage.errors import OutOfSpace
 from oarlock.storage.identity import BootstrapRecord
 from oarlock.tls import Credentials
 
+AUTH_INDEX = 3  # The index of the entry with which a bootstrap enables authentication, or records the opt-out.
+
 
 async def bootstrap(
-    lifecycle: Lifecycle, request_id: str, cluster_id: str, min_voters: int, *, force_empty: bool
+    lifecycle: Lifecycle,
+    request_id: str,
+    cluster_id: str,
+    min_voters: int,
+    *,
+    force_empty: bool,
+    authentication: bool | None,
 ) -> str:
     """Makes this Idle member the only voter of a new cluster, and returns the full cluster ID.
 
     Repeating a request returns the same result. The full ID is `cluster_id` plus a random suffix that is generated
     here. If two members are bootstrapped by accident, their clusters therefore have different IDs and can never merge.
     Without `force_empty`, a member that knows of an existing cluster rejects the request. See safety rule 16 (cluster
-    ID binding).
+    ID binding). `BootstrapRequest` describes `authentication`.
 
-    The member first stores the bootstrap request durably, and then writes the first log entry. If the member crashes
+    The member first stores the bootstrap request durably, and then writes the first entries. If the member crashes
     between these two steps, its next start finishes the bootstrap.
     """
     parts = lifecycle.parts
@@ -47,7 +58,7 @@ async def bootstrap(
     if identity.bootstrap is not None:
         record = identity.bootstrap
         is_retry = (record.request_id, record.cluster_id, record.restored) == (request_id, cluster_id, None)
-        if not is_retry or identity.cluster_id is None:
+        if not is_retry or not record.has_same_auth(authentication) or identity.cluster_id is None:
             raise RequestError(
                 "already_bootstrapped", "this member was bootstrapped by another request", retryable=False
             )
@@ -65,16 +76,21 @@ async def bootstrap(
     if not force_empty:
         parts.bootstrap_guard.check()
     full_cluster_id = f"{cluster_id}+{parts.host.token()}"
-    record = BootstrapRecord(request_id, cluster_id, min_voters)
-    if not await parts.identity_writer.update(identity, cluster_id=full_cluster_id, bootstrap=record):
+    record = BootstrapRecord(request_id, cluster_id, min_voters, authentication=authentication)
+    access_at = 0 if authentication is None else AUTH_INDEX
+    if not await parts.identity_writer.update(
+        identity, cluster_id=full_cluster_id, bootstrap=record, access_at=access_at
+    ):
         # The identity changed concurrently, because a cluster added this member or the same request was repeated.
-        return await bootstrap(lifecycle, request_id, cluster_id, min_voters, force_empty=force_empty)
+        return await bootstrap(
+            lifecycle, request_id, cluster_id, min_voters, force_empty=force_empty, authentication=authentication
+        )
     await finish_bootstrap(lifecycle)
     return full_cluster_id
 
 
 async def finish_bootstrap(lifecycle: Lifecycle) -> None:
-    """Writes the first log entry, a configuration with only this member. Does nothing if no bootstrap is pending.
+    """Writes the first log entries, which make this member the only voter. Does nothing if no bootstrap is pending.
 
     Raises RequestError if the disk fails or is full. The bootstrap then stays pending. It is finished when the request
     is repeated, or by the periodic housekeeping.
@@ -100,11 +116,27 @@ async def _finish_bootstrap(lifecycle: Lifecycle) -> None:
         own_member = Member(identity.node_id, settings.peer_url, settings.client_url)
         min_voters = record.min_voters if record.min_voters > 1 else 0
         configuration = Configuration(voters=(own_member,), min_voters=min_voters)
-        entry = Entry(1, 1, EntryKind.CONFIGURATION, 0, msgspec.msgpack.encode(configuration))
-        hard_state = HardState(1, identity.node_id, 1)
-        await driver.bootstrap_log(hard_state, (entry,))
+        entries = [Entry(1, 1, EntryKind.CONFIGURATION, 0, msgspec.msgpack.encode(configuration))]
+        if record.authentication is not None:
+            version = OLDEST_SERVED_VERSION if settings.hold_cluster_version else parts.machine.version
+            entries += _auth_entries(version, parts.host.wall_ms(), on=record.authentication)
+            lifecycle.auth.record_switch(AUTH_INDEX)
+        await driver.bootstrap_log(HardState(1, identity.node_id, len(entries)), tuple(entries))
         log.info("cluster_bootstrapped", cluster_id=identity.cluster_id, min_voters=record.min_voters)
     await parts.identity_writer.update(bootstrap=msgspec.structs.replace(record, done=True))
+
+
+def _auth_entries(cluster_version: int, wall_ms: int, *, on: bool) -> tuple[Entry, Entry]:
+    """Returns the entries that follow the first configuration. See safety rule 36 (replicated permissions).
+
+    An opt-out enables and disables authentication within one entry, which a held cluster version also records.
+    """
+    switches = (SwitchAuth(on=True),) if on else (SwitchAuth(on=True), SwitchAuth(on=False))
+    commands = tuple(Command(encode_change(switch), by=MEMBER, of_access=True) for switch in switches)
+    return (
+        Entry(AUTH_INDEX - 1, 1, EntryKind.VERSION, 0, msgspec.msgpack.encode(cluster_version)),
+        Entry(AUTH_INDEX, 1, EntryKind.COMMANDS, 0, encode_batch(Batch(wall_ms, commands))),
+    )
 
 
 async def change_configuration(

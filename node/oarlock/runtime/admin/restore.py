@@ -38,6 +38,7 @@ class RestoreSource(NamedTuple):
     keep_tokens: bool = False
     keep_revision: bool = False
     jump: RevisionJump = DEFAULT_JUMP
+    authentication: bool | None = None
 
 
 async def receive_backup(lifecycle: Lifecycle, digest: str, size_bytes: int, chunks: AsyncIterator[bytes]) -> None:
@@ -128,7 +129,7 @@ async def restore_cluster(
             _check_idle(lifecycle)
             raise RequestError("not_idle", "another request changed this member during the restore", retryable=False)
         recorded = (bootstrap.request_id, bootstrap.cluster_id, *restored.backup, restored.keep_revision, restored.jump)
-        if recorded != (request_id, cluster_id, *backup):
+        if recorded != (request_id, cluster_id, *backup[:5]) or not bootstrap.has_same_auth(backup.authentication):
             why = "this member was bootstrapped by another request; a restore needs a new, empty data directory"
             raise RequestError("already_bootstrapped", why, retryable=False)
         while not bootstrap.done and parts.directory.identity.bootstrap == bootstrap:
@@ -159,7 +160,9 @@ async def _bootstrap(
     )
     changes = {
         "cluster_id": f"{cluster_id}+{parts.host.token()}",
-        "bootstrap": BootstrapRecord(request_id, cluster_id, min_voters, restored=record),
+        "bootstrap": BootstrapRecord(
+            request_id, cluster_id, min_voters, restored=record, authentication=backup.authentication
+        ),
         "access_at": restored.access_at,
     }
     async with lifecycle.exclusive:
@@ -195,6 +198,7 @@ async def _prepare(parts: Parts, configuration: Configuration, backup: RestoreSo
             prefix=backup.prefix.encode(),
             keep_revision=backup.keep_revision,
             jump=backup.jump,
+            authentication=backup.authentication,
         )
 
     try:

@@ -56,6 +56,7 @@ def prepare(
     prefix: bytes,
     keep_revision: bool = False,
     jump: RevisionJump = DEFAULT_JUMP,
+    authentication: bool | None = None,
 ) -> RestoredState:
     """Durably converts the uploaded backup into the initial state of a new cluster.
 
@@ -72,6 +73,7 @@ def prepare(
         prefix=prefix,
         keep_revision=keep_revision,
         jump=jump,
+        authentication=authentication,
     )
     digest, size = digest_file(path, files)
     applied, content = restored.content.applied, restored.content
