@@ -425,9 +425,10 @@ spec:
                 - destination
                 type: object
               auth:
-                description: Client authentication settings. If unset, the operator
-                  neither enables nor disables authentication, and issues no tokens.
-                  It still revokes the tokens of deleted RaftUsers.
+                description: Client authentication settings. If unset, a new cluster
+                  requires a token unless it has tls.clientCA, and an existing cluster
+                  keeps its earlier settings. For an open cluster without this field,
+                  the operator issues no tokens.
                 properties:
                   enabled:
                     default: true
@@ -1144,18 +1145,25 @@ spec:
                 minimum: 0
                 type: integer
               networkPolicy:
-                description: Settings for the members' NetworkPolicy. If unset, the
-                  client port is open to every source. A change does not restart any
-                  member.
+                description: Settings for the members' NetworkPolicy. If unset, earlier
+                  restrictions stay in effect. A change does not restart any member.
                 properties:
                   clientsFrom:
-                    description: Sources that may connect to the client port (2379).
-                      If unset, every source may connect. The members, the operator,
-                      the cluster's Jobs, and Pods in the cluster's namespace with
-                      the label oarlock.dev/client-of=NAME may always connect. An
-                      empty list admits no other source.
+                    description: 'Sources that may connect to the client port (2379).
+                      If it was never set, every source may connect. The members,
+                      the operator, the cluster''s Jobs, and Pods in the cluster''s
+                      namespace with the label oarlock.dev/client-of=NAME may always
+                      connect. An empty list admits no other source. Omitting the
+                      field keeps the earlier list, and the source `everyone: true`
+                      removes it.'
                     items:
                       properties:
+                        everyone:
+                          description: Removes the restriction, as if the list had
+                            never been set.
+                          enum:
+                          - true
+                          type: boolean
                         ipBlock:
                           description: IP addresses to admit.
                           properties:
@@ -1248,10 +1256,11 @@ spec:
                     maxItems: 64
                     type: array
                     x-kubernetes-validations:
-                    - message: each source must have either an ipBlock, or at least
-                        one of podSelector and namespaceSelector
-                      rule: self.all(source, has(source.ipBlock) != (has(source.podSelector)
-                        || has(source.namespaceSelector)))
+                    - message: each source must have either everyone, or an ipBlock,
+                        or at least one of podSelector and namespaceSelector
+                      rule: self.all(source, [has(source.everyone), has(source.ipBlock),
+                        has(source.podSelector) || has(source.namespaceSelector)].exists_one(kind,
+                        kind))
                   enabled:
                     default: true
                     description: Whether the operator maintains the NetworkPolicy
@@ -1259,11 +1268,19 @@ spec:
                       ignores clientsFrom and metricsFrom.
                     type: boolean
                   metricsFrom:
-                    description: Sources that may connect to the metrics port (2381).
-                      If unset, Pods in all namespaces may connect. An empty list
-                      admits no source. The kubelet's probes are not affected.
+                    description: 'Sources that may connect to the metrics port (2381).
+                      If it was never set, Pods in all namespaces may connect. An
+                      empty list admits no source. The kubelet''s probes are not affected.
+                      Omitting the field keeps the earlier list, and the source `everyone:
+                      true` removes it.'
                     items:
                       properties:
+                        everyone:
+                          description: Removes the restriction, as if the list had
+                            never been set.
+                          enum:
+                          - true
+                          type: boolean
                         ipBlock:
                           description: IP addresses to admit.
                           properties:
@@ -1356,10 +1373,11 @@ spec:
                     maxItems: 64
                     type: array
                     x-kubernetes-validations:
-                    - message: each source must have either an ipBlock, or at least
-                        one of podSelector and namespaceSelector
-                      rule: self.all(source, has(source.ipBlock) != (has(source.podSelector)
-                        || has(source.namespaceSelector)))
+                    - message: each source must have either everyone, or an ipBlock,
+                        or at least one of podSelector and namespaceSelector
+                      rule: self.all(source, [has(source.everyone), has(source.ipBlock),
+                        has(source.podSelector) || has(source.namespaceSelector)].exists_one(kind,
+                        kind))
                 type: object
               pod:
                 description: Settings for the members' Pods. A change starts a rolling
@@ -1883,8 +1901,9 @@ spec:
                     type: string
                 type: object
               tls:
-                description: TLS settings. If unset, the cluster uses plaintext HTTP.
-                  You can enable or disable TLS on a running cluster without an outage.
+                description: TLS settings. If unset, a new cluster requires TLS, and
+                  an existing cluster keeps its earlier settings. You can enable or
+                  disable TLS on a running cluster without an outage.
                 properties:
                   alternativeNames:
                     default: []
@@ -1910,6 +1929,10 @@ spec:
                         maxLength: 253
                         minLength: 1
                         type: string
+                      enabled:
+                        description: Set this field to false to remove the client
+                          CA. Omitting clientCA keeps the earlier CA.
+                        type: boolean
                       key:
                         default: ca.crt
                         description: Key in the Secret or ConfigMap that holds the
@@ -1926,7 +1949,8 @@ spec:
                     x-kubernetes-validations:
                     - message: exactly one of secretName and configMapName must be
                         set
-                      rule: has(self.secretName) != has(self.configMapName)
+                      rule: (has(self.enabled) && !self.enabled) || has(self.secretName)
+                        != has(self.configMapName)
                   mode:
                     default: Required
                     description: TLS mode of the client port (2379). With Required,
@@ -1940,9 +1964,9 @@ spec:
                     - Required
                     type: string
                   opsPort:
-                    default: false
                     description: Whether the port for metrics and probes (2381) uses
-                      TLS.
+                      TLS. If unset, the port keeps its earlier setting, which is
+                      false in a new cluster.
                     type: boolean
                   secretName:
                     description: Name of a Secret with the keys tls.crt, tls.key and
@@ -1961,7 +1985,8 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: clientCA requires the mode Permissive or Required
-                  rule: '!has(self.clientCA) || self.mode != ''Off'''
+                  rule: '!has(self.clientCA) || self.mode != ''Off'' || (has(self.clientCA.enabled)
+                    && !self.clientCA.enabled)'
             type: object
             x-kubernetes-validations:
             - message: finalBackupDestination must be set when finalBackup is Required
@@ -2006,9 +2031,9 @@ spec:
                 - location
                 type: object
               authLeftEnabled:
-                description: True if authentication, which the operator enabled, is
-                  still enabled although spec.auth has been removed. To disable authentication,
-                  set spec.auth.enabled to false.
+                description: True if authentication, which an earlier operator enabled,
+                  is still enabled although spec.auth has been removed. To disable
+                  authentication, set spec.auth.enabled to false.
                 type: boolean
               bootstrap:
                 description: Record of how the cluster was bootstrapped.
@@ -2069,8 +2094,9 @@ spec:
                   changing the cluster. Degraded is True when the cluster tolerates
                   fewer failures than it should, or when another part of its spec
                   is not met. Reconciling is True until the spec is in effect. Stalled
-                  is True instead if the spec could not be applied. With spec.archive,
-                  Archiving is True while new writes reach the archive.
+                  is True instead if the spec could not be applied. Secure is True
+                  if clients need TLS and a credential. With spec.archive, Archiving
+                  is True while new writes reach the archive.
                 items:
                   properties:
                     lastTransitionTime:
@@ -2533,6 +2559,12 @@ spec:
                 description: The most recent value of the oarlock.dev/rotate-token
                   annotation that caused a rotation of the cluster token.
                 type: string
+              security:
+                description: The effective tls, auth and networkPolicy, in the same
+                  form as in the spec. They include the earlier protections that the
+                  spec omits.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               selector:
                 description: Label selector for the members' Pods. The scale subresource
                   uses it.
@@ -2784,6 +2816,10 @@ spec:
                 format: int64
                 minimum: 0
                 type: integer
+              rotateToken:
+                description: The last value of the oarlock.dev/rotate-token annotation
+                  that the Secret's token reflects.
+                type: string
             type: object
         required:
         - spec

@@ -51,8 +51,10 @@ SNAPSHOT_ANNOTATION = f"{GROUP}/snapshot-now"
 """On a RaftCluster: each new value makes every participating member take one snapshot."""
 
 ROTATE_ANNOTATION = f"{GROUP}/rotate-token"
-"""On a RaftCluster: each new value rotates the cluster token once. On the admin Secret: the last value that the
+"""On a RaftCluster or a RaftUser: each new value rotates its token once. On the token's Secret: the last value that the
 operator has handled."""
+OVERLAP_ANNOTATION = f"{GROUP}/previous-token-until"
+"""On a RaftUser's Secret: the time at which the token that the last rotation replaced is revoked."""
 ETCD_METRICS_ANNOTATION = f"{GROUP}/etcd-metrics"
 """On a Pod: indicates that `spec.etcdMetrics` is true. The Helm chart's PodMonitor then sets the Prometheus `job` label
 to the value that etcd's alerts expect."""
@@ -98,6 +100,8 @@ SUBSTITUTE_ANNOTATION = f"{GROUP}/substitutes-class"
 """On a PVC: the storage class that the StatefulSet requested, if an admission policy gave the PVC a different one."""
 DEFAULTS_ANNOTATION = f"{GROUP}/defaults"
 """On a PVC: the defaults that were chosen when its cluster was created (`resources/recorded_defaults.py`)."""
+SECURITY_ANNOTATION = f"{GROUP}/security"
+"""On a PVC: the protections that apply if the spec omits them (`resources/security_record.py`)."""
 UNPRUNED = {
     "argocd.argoproj.io/compare-options": "IgnoreExtraneous",
     "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
@@ -156,6 +160,7 @@ PROGRESS_PORT = 2382
 
 MANAGER = "oarlock-operator"
 STATUS_MANAGER = "oarlock-operator-status"
+DEFAULTS_MANAGER = "oarlock-operator-defaults"
 BOOTSTRAP_MANAGER = "oarlock-operator-latch"  # Existing objects store this name in their managedFields.
 OPERATION_MANAGER = "oarlock-operator-operation"
 REFRESH_MANAGER = "oarlock-operator-refresh"
@@ -222,14 +227,20 @@ USER_TOKENS = "raftuser."
 neither NAMESPACE nor NAME can contain a dot."""
 
 
-def user_token(namespace: str, name: str) -> str:
-    return f"{USER_TOKENS}{namespace}.{name}"
+SECOND_TOKEN = "_2"
+"""The suffix in the name of a RaftUser's token after every other rotation. No RaftUser's name has an underscore."""
+
+
+def user_tokens(namespace: str, name: str) -> tuple[str, str]:
+    """Returns the two names between which the tokens of a RaftUser alternate."""
+    first = f"{USER_TOKENS}{namespace}.{name}"
+    return first, first + SECOND_TOKEN
 
 
 def certificate_prefix(uid: str) -> str:
     """Returns the start of the common name in a RaftUser's certificate, which is also its certificate token's name.
 
-    A random suffix follows. The name has only one dot, so it differs from every result of `user_token`.
+    A random suffix follows. The name has only one dot, so it differs from the results of `user_tokens`.
     """
     return f"{USER_TOKENS}{uid}_"
 

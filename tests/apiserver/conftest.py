@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import pytest
 from tests.apiserver.server import ApiServer
 from tests.operator.fake import api_server
-from tests.operator.fake.cluster import Sim
+from tests.operator.fake.cluster import OpenSim
 from tests.operator.oracles import OperatorView
 
 from oarlock_operator import crd, names
@@ -75,7 +75,7 @@ def model(monkeypatch: pytest.MonkeyPatch) -> Port:
     """What the scenarios use. What the operator may never ask for is judged there, not here."""
     asked = dict.fromkeys(("check_apply", "check_create", "check_delete", "check_eviction"), lambda *_, **__: None)
     monkeypatch.setattr(api_server, "oracles", SimpleNamespace(**asked))
-    sim = Sim(nodes=0)
+    sim = OpenSim(nodes=0)
     sim.objects.clear()
     return Port(api_server.FakeKube(sim, OperatorView()), "default")
 

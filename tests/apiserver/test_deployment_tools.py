@@ -18,7 +18,7 @@ from tests.apiserver.server import ApiServer
 from tests.apiserver.support import manifest
 from tests.operator.backups.support import BACKUP, CLUSTER, HOURLY, finish, hours, kubernetes, live
 from tests.operator.controller.support import AuthSim
-from tests.operator.fake.cluster import NAME, FakeKube, Sim
+from tests.operator.fake.cluster import NAME, FakeKube, OpenSim
 from tests.operator.lasting_faults import fall_sick, healthy_cluster
 from tests.operator.status.support import outcome, wait_for_result
 from tools.programs import helm
@@ -66,7 +66,7 @@ async def test_every_kind_is_in_progress_before_its_first_status(real: Port) -> 
 async def test_helm_waits_for_the_rollout_and_rolls_a_failed_one_back(
     real: Port, server: ApiServer, tmp_path: Path
 ) -> None:
-    sim, history = Sim(3), []
+    sim, history = OpenSim(3), []
     operator = sim.reconciler()
 
     async def reconcile_generation() -> None:

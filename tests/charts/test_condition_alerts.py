@@ -9,7 +9,7 @@ import pytest
 from tests.charts.alerting import Scenario, fires_once
 from tests.charts.rendering import OPERATOR
 from tests.operator.controller.support import AuthSim
-from tests.operator.fake.cluster import FakeKube, Sim
+from tests.operator.fake.cluster import FakeKube, OpenSim
 from tests.operator.lasting_faults import healthy_cluster
 from tests.operator.status.support import MachineSim, wait_for_result
 
@@ -27,9 +27,9 @@ async def test_exported_conditions_fire_their_alerts(tmp_path: Path) -> None:
     hidden_leader = await healthy_cluster(3)
     hidden_leader.hidden.add(names.member_name(hidden_leader.group().leader))
     faults = {
-        "OarlockRolloutStalled": Sim(1, spec={"image": "bad:1"}),
+        "OarlockRolloutStalled": OpenSim(1, spec={"image": "bad:1"}),
         "OarlockMigrationFailed": migration,
-        "OarlockClusterDegraded": Sim(3, nodes=1),
+        "OarlockClusterDegraded": OpenSim(3, nodes=1),
         "OarlockResourceStalled": user,
         "OarlockLeaderUnreachable": hidden_leader,
     }

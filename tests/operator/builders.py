@@ -77,7 +77,8 @@ def pod(ordinal: int, **changes: Any) -> Pod:
 
 def volume(ordinal: int, **changes: Any) -> Volume:
     meta: dict[str, Any] = {"name": names.claim(NAME, ordinal), "uid": f"volume-{ordinal}", "resourceVersion": "1"}
-    manifest = {"metadata": {**meta, "annotations": {names.MEMBER_ANNOTATION: node_id(ordinal), **names.UNPRUNED}}}
+    annotations = {names.MEMBER_ANNOTATION: node_id(ordinal), names.SECURITY_ANNOTATION: "{}", **names.UNPRUNED}
+    manifest = {"metadata": {**meta, "annotations": annotations}}
     body = {"name": names.claim(NAME, ordinal), "ordinal": ordinal, "uid": f"volume-{ordinal}", "cluster_uid": UID}
     return Volume(**{**body, "manifest": manifest, **changes})
 

@@ -10,7 +10,7 @@ import copy
 from collections.abc import Awaitable, Callable
 
 from tests.operator.fake import admin_api
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim, Sim
 
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
@@ -173,7 +173,7 @@ _STARTED: dict[tuple[int, bool], Sim] = {}
 
 async def healthy_cluster(size, has_tls=False):
     if (size, has_tls) not in _STARTED:
-        sim = Sim(size, nodes=size + 5, spec={"image": "a:1", **({"tls": {}} if has_tls else {})})
+        sim = OpenSim(size, nodes=size + 5, spec={"image": "a:1", **({"tls": {}} if has_tls else {})})
         await (await sim.run(25)).close()
         _STARTED[size, has_tls] = sim
     return copy.deepcopy(_STARTED[size, has_tls])

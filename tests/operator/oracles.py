@@ -392,6 +392,10 @@ def check_apply(
         _check_status(sim, operator_view, manifest)
         return
     _check_may_act(operator_view)
+    if manifest["kind"] == names.KIND:
+        if sim.group() is not None and any(disk.cluster_id for _, disk in sim.running()):
+            raise InvariantViolation("N60: the operator changes the spec of a cluster that already exists")
+        return
     if manifest["metadata"].get("finalizers"):
         raise InvariantViolation(
             f"I20: the operator puts a finalizer on {manifest['kind']}/{manifest['metadata']['name']}, so the object "

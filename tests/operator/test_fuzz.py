@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
-from tests.operator.fake.cluster import NAME, Crash, Sim
+from tests.operator.fake.cluster import NAME, Crash, OpenSim, Sim
 from tests.operator.planner.support import condition_of
 
 from oarlock.cluster.quorum_size import quorum
@@ -142,7 +142,7 @@ def test_cluster_converges_after_every_random_fault_sequence(
 
 async def run_scenario(replicas: int, deeds: list[Any], stale: float, policy: str, seed: int) -> None:
     retention = {"whenDeleted": "Retain", "whenScaled": policy}
-    sim = Sim(replicas, seed=seed, spec={"storage": {"size": "1Gi", "retention": retention}})
+    sim = OpenSim(replicas, seed=seed, spec={"storage": {"size": "1Gi", "retention": retention}})
     sim.stale = stale
     scenario = Scenario(sim)
     await scenario.passes(12)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.operator.fake.api_server import token_of
-from tests.operator.fake.cluster import NAME, FakeKube, FakeMembers, Sim
+from tests.operator.fake.cluster import NAME, FakeKube, FakeMembers, OpenSim
 
 from oarlock.wire.admin_models import BootstrapRequest
 from oarlock_operator import names
@@ -16,7 +16,7 @@ from oarlock_operator.state.observed import Endpoint
 
 async def test_the_budget_is_raised_before_members_join() -> None:
     """The leader makes voters of them by itself, perhaps while no operator is there."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run()
     budgets = []
 
@@ -33,7 +33,7 @@ async def test_the_budget_is_raised_before_members_join() -> None:
 @pytest.mark.parametrize("ours_was_seen", [True, False])
 async def test_apply_does_not_overwrite_a_foreign_object_created_after_the_read(ours_was_seen: bool) -> None:
     """What is applied to our object, or makes it anew, leaves alone what somebody put there after we looked."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run()
     key, kube = ("Service", NAME), FakeKube(sim)
     ours = sim.objects.pop(key)
@@ -51,7 +51,7 @@ async def test_apply_does_not_overwrite_a_foreign_object_created_after_the_read(
 
 async def test_a_corrected_image_reaches_a_ready_pod_and_one_that_is_not() -> None:
     """Of two pods one is Ready and may not be evicted: the other one goes first."""
-    sim = Sim(2)
+    sim = OpenSim(2)
     reconciler = await sim.run()
     sim.edit(image="oarlock/node:bad")
     sim.delete_pod(0)
@@ -65,7 +65,7 @@ async def test_a_corrected_image_reaches_a_ready_pod_and_one_that_is_not() -> No
 async def test_cluster_restored_from_a_backup_is_never_bootstrapped_empty() -> None:
     """A Job asks the seed, with the request that the operator wrote down; the operator takes it up from there."""
     destination = {"persistentVolumeClaim": {"claimName": "backups", "path": "raft/one"}}
-    sim = Sim(3, spec={"bootstrap": {"restore": destination}})
+    sim = OpenSim(3, spec={"bootstrap": {"restore": destination}})
     reconciler = await sim.run(20)
     status = sim.objects[(names.KIND, NAME)]["status"]
     assert not sim.groups

@@ -28,7 +28,7 @@ from functools import cache
 from pathlib import Path
 
 from tests.operator import fuzzer, lasting_faults
-from tests.operator.fake.cluster import NAME, InvariantViolation, Sim
+from tests.operator.fake.cluster import NAME, InvariantViolation, OpenSim, Sim
 from tests.operator.fake.controllers import copied, revision
 from tests.operator.lasting_faults import FAULTS, count_steps, skip_time, spec_of
 
@@ -57,7 +57,7 @@ _STARTED: dict[tuple[int, bool], Sim] = {}
 async def _start_cluster(size: int, has_tls: bool) -> Sim:
     if (size, has_tls) not in _STARTED:
         spec = {"image": OLD, **({"tls": {"mode": "Permissive"}} if has_tls else {})}
-        sim = Sim(size, nodes=size + 2, spec=spec)
+        sim = OpenSim(size, nodes=size + 2, spec=spec)
         sim.cluster_version = 5
         await (await sim.run(25)).close()
         _STARTED[size, has_tls] = sim

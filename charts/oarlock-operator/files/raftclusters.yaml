@@ -777,15 +777,22 @@ spec:
                           - cidr
                           type: object
                           description: IP addresses to admit.
+                        everyone:
+                          enum:
+                          - true
+                          type: boolean
+                          description: Removes the restriction, as if the list had never been set.
                       type: object
                     maxItems: 64
                     type: array
-                    description: Sources that may connect to the client port (2379). If unset, every source may connect. The
-                      members, the operator, the cluster's Jobs, and Pods in the cluster's namespace with the label oarlock.dev/client-of=NAME
-                      may always connect. An empty list admits no other source.
+                    description: 'Sources that may connect to the client port (2379). If it was never set, every source may
+                      connect. The members, the operator, the cluster''s Jobs, and Pods in the cluster''s namespace with the
+                      label oarlock.dev/client-of=NAME may always connect. An empty list admits no other source. Omitting
+                      the field keeps the earlier list, and the source `everyone: true` removes it.'
                     x-kubernetes-validations:
-                    - message: each source must have either an ipBlock, or at least one of podSelector and namespaceSelector
-                      rule: self.all(source, has(source.ipBlock) != (has(source.podSelector) || has(source.namespaceSelector)))
+                    - message: each source must have either everyone, or an ipBlock, or at least one of podSelector and namespaceSelector
+                      rule: self.all(source, [has(source.everyone), has(source.ipBlock), has(source.podSelector) || has(source.namespaceSelector)].exists_one(kind,
+                        kind))
                   metricsFrom:
                     items:
                       properties:
@@ -867,20 +874,27 @@ spec:
                           - cidr
                           type: object
                           description: IP addresses to admit.
+                        everyone:
+                          enum:
+                          - true
+                          type: boolean
+                          description: Removes the restriction, as if the list had never been set.
                       type: object
                     maxItems: 64
                     type: array
-                    description: Sources that may connect to the metrics port (2381). If unset, Pods in all namespaces may
-                      connect. An empty list admits no source. The kubelet's probes are not affected.
+                    description: 'Sources that may connect to the metrics port (2381). If it was never set, Pods in all namespaces
+                      may connect. An empty list admits no source. The kubelet''s probes are not affected. Omitting the field
+                      keeps the earlier list, and the source `everyone: true` removes it.'
                     x-kubernetes-validations:
-                    - message: each source must have either an ipBlock, or at least one of podSelector and namespaceSelector
-                      rule: self.all(source, has(source.ipBlock) != (has(source.podSelector) || has(source.namespaceSelector)))
+                    - message: each source must have either everyone, or an ipBlock, or at least one of podSelector and namespaceSelector
+                      rule: self.all(source, [has(source.everyone), has(source.ipBlock), has(source.podSelector) || has(source.namespaceSelector)].exists_one(kind,
+                        kind))
                 type: object
-                description: Settings for the members' NetworkPolicy. If unset, the client port is open to every source. A
-                  change does not restart any member.
+                description: Settings for the members' NetworkPolicy. If unset, earlier restrictions stay in effect. A change
+                  does not restart any member.
               tls:
-                description: TLS settings. If unset, the cluster uses plaintext HTTP. You can enable or disable TLS on a running
-                  cluster without an outage.
+                description: TLS settings. If unset, a new cluster requires TLS, and an existing cluster keeps its earlier
+                  settings. You can enable or disable TLS on a running cluster without an outage.
                 properties:
                   mode:
                     default: Required
@@ -907,15 +921,19 @@ spec:
                     maxItems: 32
                     type: array
                   opsPort:
-                    default: false
-                    description: Whether the port for metrics and probes (2381) uses TLS.
                     type: boolean
+                    description: Whether the port for metrics and probes (2381) uses TLS. If unset, the port keeps its earlier
+                      setting, which is false in a new cluster.
                   clientCA:
                     description: The CAs that sign client certificates. They must differ from the CAs of the members' certificate.
                       If this field is set and authentication is disabled, every client must present a certificate. If authentication
                       is enabled, a client can present a certificate instead of a token. A change to this field starts a rolling
                       update. A change to the contents of the Secret or ConfigMap takes effect without a restart.
                     properties:
+                      enabled:
+                        type: boolean
+                        description: Set this field to false to remove the client CA. Omitting clientCA keeps the earlier
+                          CA.
                       secretName:
                         maxLength: 253
                         minLength: 1
@@ -935,7 +953,7 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: exactly one of secretName and configMapName must be set
-                      rule: has(self.secretName) != has(self.configMapName)
+                      rule: (has(self.enabled) && !self.enabled) || has(self.secretName) != has(self.configMapName)
                   userCertificates:
                     type: boolean
                     description: Whether the operator issues client certificates to the RaftUsers that set spec.clientCertificate.
@@ -944,7 +962,7 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: clientCA requires the mode Permissive or Required
-                  rule: '!has(self.clientCA) || self.mode != ''Off'''
+                  rule: '!has(self.clientCA) || self.mode != ''Off'' || (has(self.clientCA.enabled) && !self.clientCA.enabled)'
               snapshots:
                 description: Triggers for additional snapshots. Regardless of this field, each member truncates its log automatically.
                   A member that does not retain snapshots (see `retainSnapshots`) deletes each additional snapshot after two
@@ -964,8 +982,9 @@ spec:
                     format: int32
                 type: object
               auth:
-                description: Client authentication settings. If unset, the operator neither enables nor disables authentication,
-                  and issues no tokens. It still revokes the tokens of deleted RaftUsers.
+                description: Client authentication settings. If unset, a new cluster requires a token unless it has tls.clientCA,
+                  and an existing cluster keeps its earlier settings. For an open cluster without this field, the operator
+                  issues no tokens.
                 properties:
                   enabled:
                     default: true
@@ -2098,10 +2117,15 @@ spec:
                 description: The most recent value of the oarlock.dev/rotate-token annotation that caused a rotation of the
                   cluster token.
                 type: string
+              security:
+                description: The effective tls, auth and networkPolicy, in the same form as in the spec. They include the
+                  earlier protections that the spec omits.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               authLeftEnabled:
                 type: boolean
-                description: True if authentication, which the operator enabled, is still enabled although spec.auth has been
-                  removed. To disable authentication, set spec.auth.enabled to false.
+                description: True if authentication, which an earlier operator enabled, is still enabled although spec.auth
+                  has been removed. To disable authentication, set spec.auth.enabled to false.
               tls:
                 properties:
                   mode:
@@ -2229,8 +2253,8 @@ spec:
                 description: Conditions of the cluster. Available is True when the cluster serves clients. Progressing is
                   True while the operator is changing the cluster. Degraded is True when the cluster tolerates fewer failures
                   than it should, or when another part of its spec is not met. Reconciling is True until the spec is in effect.
-                  Stalled is True instead if the spec could not be applied. With spec.archive, Archiving is True while new
-                  writes reach the archive.
+                  Stalled is True instead if the spec could not be applied. Secure is True if clients need TLS and a credential.
+                  With spec.archive, Archiving is True while new writes reach the archive.
                 items:
                   properties:
                     type:

@@ -124,6 +124,9 @@ spec:
                 minimum: 0
                 type: integer
                 default: 0
+              rotateToken:
+                type: string
+                description: The last value of the oarlock.dev/rotate-token annotation that the Secret's token reflects.
               conditions:
                 description: Conditions of the user. Ready is True when the user's Secret contains a token that has the permissions
                   in the spec.

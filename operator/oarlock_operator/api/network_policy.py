@@ -14,8 +14,10 @@ from .base import Model
 
 _SOURCE_RULES: Any = [
     {
-        "rule": "self.all(source, has(source.ipBlock) != (has(source.podSelector) || has(source.namespaceSelector)))",
-        "message": "each source must have either an ipBlock, or at least one of podSelector and namespaceSelector",
+        "rule": "self.all(source, [has(source.everyone), has(source.ipBlock), "
+        "has(source.podSelector) || has(source.namespaceSelector)].exists_one(kind, kind))",
+        "message": "each source must have either everyone, or an ipBlock, or at least one of podSelector and "
+        "namespaceSelector",
     }
 ]
 
@@ -52,6 +54,9 @@ class Source(Model):
         Field(description="Namespaces whose Pods are admitted. The selector {} selects all namespaces."),
     ] = None
     ip_block: Annotated[IpBlock | None, Field(description="IP addresses to admit.")] = None
+    everyone: Annotated[
+        Literal[True] | None, Field(description="Removes the restriction, as if the list had never been set.")
+    ] = None
 
 
 class NetworkPolicySettings(Model):
@@ -64,9 +69,10 @@ class NetworkPolicySettings(Model):
         tuple[Source, ...] | None,
         Field(
             max_length=64,
-            description="Sources that may connect to the client port (2379). If unset, every source may connect. The "
-            "members, the operator, the cluster's Jobs, and Pods in the cluster's namespace with the label "
-            "oarlock.dev/client-of=NAME may always connect. An empty list admits no other source.",
+            description="Sources that may connect to the client port (2379). If it was never set, every source may "
+            "connect. The members, the operator, the cluster's Jobs, and Pods in the cluster's namespace with the "
+            "label oarlock.dev/client-of=NAME may always connect. An empty list admits no other source. Omitting the "
+            "field keeps the earlier list, and the source `everyone: true` removes it.",
             json_schema_extra={"x-kubernetes-validations": _SOURCE_RULES},
         ),
     ] = None
@@ -74,8 +80,23 @@ class NetworkPolicySettings(Model):
         tuple[Source, ...] | None,
         Field(
             max_length=64,
-            description="Sources that may connect to the metrics port (2381). If unset, Pods in all namespaces may "
-            "connect. An empty list admits no source. The kubelet's probes are not affected.",
+            description="Sources that may connect to the metrics port (2381). If it was never set, Pods in all "
+            "namespaces may connect. An empty list admits no source. The kubelet's probes are not affected. Omitting "
+            "the field keeps the earlier list, and the source `everyone: true` removes it.",
             json_schema_extra={"x-kubernetes-validations": _SOURCE_RULES},
         ),
     ] = None
+
+    @property
+    def allowed_clients(self) -> tuple[Source, ...] | None:
+        """The sources of the client port, or None if the port is not restricted."""
+        return _read_restriction(self.clients_from)
+
+    @property
+    def allowed_scrapers(self) -> tuple[Source, ...] | None:
+        """The sources of the metrics port, or None if the port is not restricted."""
+        return _read_restriction(self.metrics_from)
+
+
+def _read_restriction(sources: tuple[Source, ...] | None) -> tuple[Source, ...] | None:
+    return None if sources is None or any(source.everyone for source in sources) else sources

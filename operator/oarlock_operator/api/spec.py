@@ -36,13 +36,13 @@ _SIZE_RULES = [
 
 _CLIENT_CA_RULES: Any = [
     {
-        "rule": "has(self.secretName) != has(self.configMapName)",
+        "rule": "(has(self.enabled) && !self.enabled) || has(self.secretName) != has(self.configMapName)",
         "message": "exactly one of secretName and configMapName must be set",
     }
 ]
 _TLS_RULES: Any = [
     {
-        "rule": "!has(self.clientCA) || self.mode != 'Off'",
+        "rule": "!has(self.clientCA) || self.mode != 'Off' || (has(self.clientCA.enabled) && !self.clientCA.enabled)",
         "message": "clientCA requires the mode Permissive or Required",
     }
 ]
@@ -141,6 +141,10 @@ class Snapshots(Model):
 class ClientCa(Model):
     """A reference to the CAs that sign client certificates (docs/run/security.md)."""
 
+    enabled: Annotated[
+        bool | None,
+        Field(description="Set this field to false to remove the client CA. Omitting clientCA keeps the earlier CA."),
+    ] = None
     secret_name: Annotated[
         str | None,
         Field(min_length=1, max_length=253, description="Name of a Secret that contains the CA certificates."),
@@ -191,7 +195,13 @@ class Tls(Model):
             "adds them to the certificate that it issues.",
         ),
     ] = ()
-    ops_port: bool = Field(default=False, description="Whether the port for metrics and probes (2381) uses TLS.")
+    ops_port: Annotated[
+        bool | None,
+        Field(
+            description="Whether the port for metrics and probes (2381) uses TLS. If unset, the port keeps its "
+            "earlier setting, which is false in a new cluster."
+        ),
+    ] = None
     client_ca: Annotated[
         ClientCa | None,
         Field(
@@ -212,6 +222,11 @@ class Tls(Model):
             "is enabled. A change to this field starts a rolling update, and turning it off revokes the certificates."
         ),
     ] = None
+
+    @property
+    def enabled_client_ca(self) -> ClientCa | None:
+        is_enabled = self.client_ca is not None and self.client_ca.enabled is not False and self.mode != "Off"
+        return self.client_ca if is_enabled else None
 
 
 class Auth(Model):
@@ -643,7 +658,7 @@ class Spec(Model):
         NetworkPolicySettings | None,
         RECORDED,
         Field(
-            description="Settings for the members' NetworkPolicy. If unset, the client port is open to every source. "
+            description="Settings for the members' NetworkPolicy. If unset, earlier restrictions stay in effect. "
             "A change does not restart any member."
         ),
     ] = None
@@ -651,8 +666,8 @@ class Spec(Model):
         Tls | None,
         RECORDED,
         Field(
-            description="TLS settings. If unset, the cluster uses plaintext HTTP. You can enable or disable TLS on a "
-            "running cluster without an outage.",
+            description="TLS settings. If unset, a new cluster requires TLS, and an existing cluster keeps its earlier "
+            "settings. You can enable or disable TLS on a running cluster without an outage.",
             json_schema_extra={"x-kubernetes-validations": _TLS_RULES},
         ),
     ] = None
@@ -669,8 +684,9 @@ class Spec(Model):
         Auth | None,
         RECORDED,
         Field(
-            description="Client authentication settings. If unset, the operator neither enables nor disables "
-            "authentication, and issues no tokens. It still revokes the tokens of deleted RaftUsers."
+            description="Client authentication settings. If unset, a new cluster requires a token unless it has "
+            "tls.clientCA, and an existing cluster keeps its earlier settings. For an open cluster without this field, "
+            "the operator issues no tokens."
         ),
     ] = None
     bootstrap: Annotated[
@@ -720,7 +736,11 @@ class Spec(Model):
 
     @property
     def client_ca(self) -> ClientCa | None:
-        return self.tls.client_ca if self.tls is not None and self.tls.mode != "Off" else None
+        return self.tls.enabled_client_ca if self.tls is not None else None
+
+    @property
+    def authenticates(self) -> bool:
+        return self.auth is not None and self.auth.enabled
 
     @property
     def has_network_policy(self) -> bool:

@@ -13,13 +13,14 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Annotated, Literal
 
-from pydantic import Field
+from pydantic import Field, WithJsonSchema
 
 from oarlock.cluster.problems import COMMIT_STALLED, DISK_FULL
 from oarlock.wire.machine_summary import MachineSummary
 
 from .archive import ArchiveStatus
 from .base import Model
+from .security import Security
 from .spec import Resources
 
 BLOCKED = "its process is blocked, because it accepts connections but does not respond"
@@ -465,11 +466,19 @@ class Status(Model):
         description="The most recent value of the oarlock.dev/rotate-token annotation that caused a rotation of the "
         "cluster token.",
     )
+    security: Annotated[
+        Security | None,
+        WithJsonSchema({"type": "object", "x-kubernetes-preserve-unknown-fields": True}),
+        Field(
+            description="The effective tls, auth and networkPolicy, in the same form as in the spec. They include the "
+            "earlier protections that the spec omits."
+        ),
+    ] = None
     auth_left_enabled: Annotated[
         bool | None,
         Field(
-            description="True if authentication, which the operator enabled, is still enabled although spec.auth has "
-            "been removed. To disable authentication, set spec.auth.enabled to false."
+            description="True if authentication, which an earlier operator enabled, is still enabled although "
+            "spec.auth has been removed. To disable authentication, set spec.auth.enabled to false."
         ),
     ] = None
     tls: Annotated[
@@ -489,8 +498,8 @@ class Status(Model):
             description="Conditions of the cluster. Available is True when the cluster serves clients. Progressing is "
             "True while the operator is changing the cluster. Degraded is True when the cluster tolerates fewer "
             "failures than it should, or when another part of its spec is not met. Reconciling is True until the spec "
-            "is in effect. Stalled is True instead if the spec could not be applied. With spec.archive, Archiving "
-            "is True while new writes reach the archive.",
+            "is in effect. Stalled is True instead if the spec could not be applied. Secure is True if clients need "
+            "TLS and a credential. With spec.archive, Archiving is True while new writes reach the archive.",
             json_schema_extra=MAP_BY_TYPE,
         ),
     ] = ()

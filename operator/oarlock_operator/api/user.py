@@ -76,6 +76,12 @@ class UserCondition(Condition):
 
 class UserStatus(Model):
     observed_generation: ObservedGeneration = 0
+    rotate_token: Annotated[
+        str | None,
+        Field(
+            description="The last value of the oarlock.dev/rotate-token annotation that the Secret's token reflects."
+        ),
+    ] = None
     conditions: Annotated[
         tuple[UserCondition, ...],
         Field(

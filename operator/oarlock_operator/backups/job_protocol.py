@@ -92,6 +92,7 @@ class BootstrapParameters(_Value):
     bump_revision: int = 0
     min_revision: int = 0
     file: str = ""  # the name of a snapshot that has no manifest, such as one of etcd
+    authentication: bool = False  # whether the cluster requires a token from the start, even if the backup does not
 
 
 class RestoreResult(_Value):

@@ -154,6 +154,7 @@ def _build_order(view: ObservedBackups, cluster: Cluster) -> JobOrder | None:
             bump_revision=desired.restore.bump_revision or 0,
             min_revision=desired.restore.min_revision or 0,
             file=desired.restore.file,
+            authentication=cluster.spec.authenticates,
         ),
     )
 

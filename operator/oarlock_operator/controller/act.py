@@ -2,7 +2,7 @@
 
 | Action | Precondition |
 |---|---|
-| Write `status.bootstrap` | The resourceVersion of the RaftCluster. |
+| Write the defaults or `status.bootstrap` | The resourceVersion of the RaftCluster. |
 | Bootstrap | The member must be Idle. A repeated request returns the same response. |
 | Change the membership | `if_config`, a compare-and-set on the configuration. The Raft log serializes the changes. |
 | Reset a member | The member must still have the node ID that was found missing from the configuration. |
@@ -67,8 +67,9 @@ from ..planner.certificates import CA_DAYS, CERTIFICATE_DAYS, SINCE, MakeCa, Wri
 from ..planner.children import Apply, ChildStep, DeleteChild, PatchMetadata
 from ..planner.restored_field_ownership import TakeFields
 from ..planner.secret_lifecycle import ReplaceSecret, ReplaceToken
+from ..planner.secure_defaults import MakeClientAdmin, WriteDefaults
 from ..planner.user_certificates import WriteUserCa
-from ..resources import certificates, mutations
+from ..resources import certificates, client_secrets, mutations
 from ..resources.admin_secret import TOKEN, build_copy, build_secret, with_tokens
 from ..resources.common import build_merge_patch
 from ..state.observed import Cluster, ObservedState, SnapshotAttempt
@@ -96,6 +97,12 @@ async def perform_child_step(step: ChildStep, world: ObservedState, kube: Kube) 
         return f"updated the field managers of {step.manifest['kind']}/{step.manifest['metadata']['name']}"
     if isinstance(step, ReplaceSecret):
         return await _write_secret(step.manifest, step.manifest, kube)
+    if isinstance(step, WriteDefaults):
+        await kube.apply(step.manifest, manager=names.DEFAULTS_MANAGER)
+        return f"added the default {' and '.join(step.manifest['spec'])} to the spec"
+    if isinstance(step, MakeClientAdmin):
+        token = client_secrets.generate_token(None)
+        return await _write_secret(client_secrets.build_secret(world, None, token), None, kube)
     if isinstance(step, ReplaceToken):
         return await _replace_token(world, kube)
     now = datetime.fromtimestamp(world.now, UTC)
@@ -220,6 +227,7 @@ async def perform_action(action: Action, world: ObservedState, kube: Kube, membe
                 cluster_id=operation_field.requested_cluster_id,
                 min_voters=operation_field.min_voters,
                 force_empty=remembers_cluster or None,
+                authentication=action.authentication,
             )
             response = await members.bootstrap(world.endpoint(pod), request)
             return f"{pod.name} has bootstrapped cluster {response.cluster_id}"

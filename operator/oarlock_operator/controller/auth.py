@@ -38,10 +38,13 @@ from ..resources.client_secrets import (
     SUFFIX_BYTES,
     build_patch_without_certificate,
     build_secret,
+    certificate_in,
     certificate_prefix_of,
+    generate_token,
     gets_certificate,
     has_issued_certificate,
-    token_name,
+    hash_token,
+    read_rotation,
 )
 from ..resources.common import build_merge_patch
 from ..state.observed import Cluster, Endpoint, ObservedState
@@ -52,6 +55,7 @@ from ..state.users import (
     NewCertificate,
     ObservedAuth,
     RevokeToken,
+    RotateToken,
     SetAuth,
     User,
     WriteSecret,
@@ -123,7 +127,7 @@ class AuthReconciler:
         raised, because the Secret will be read again.
         """
         assert diagnosis.leader is not None
-        user = action.step.user if isinstance(action.step, WriteSecret | IssueToken | IssueCertificateToken) else None
+        user = None if isinstance(action.step, SetAuth | RevokeToken) else action.step.user
         try:
             return await self._perform(action, world, world.endpoint(diagnosis.leader.pod))
         except (KubeError, MemberError) as error:
@@ -178,31 +182,43 @@ class AuthReconciler:
                     assert user is not None
                     name = pair.name or user.certificate_prefix + token_hex(SUFFIX_BYTES)
                     pair = issue(pair.signer, name, (), datetime.fromtimestamp(world.now, UTC), CERTIFICATE_DAYS)
-                desired = build_secret(world, user, token or generate_client_token(token_name(user)), pair)
-                if live is None:
-                    await self._kube.create(desired)  # This fails if the Secret was created in the meantime.
-                else:
-                    meta = live["metadata"]
-                    if changes := build_patch(meta, world.cluster.spec.common_metadata):
-                        changes["resourceVersion"] = meta["resourceVersion"]
-                        meta = (await self._kube.merge(build_merge_patch(live, changes)))["metadata"]
-                    preconditions = {"uid": meta["uid"], "resourceVersion": meta["resourceVersion"]}
-                    await self._kube.apply({**desired, "metadata": {**desired["metadata"], **preconditions}})
+                # A new token satisfies a pending request for a rotation, and ends the overlap of an earlier one.
+                request = {names.ROTATE_ANNOTATION: user.rotation_request} if user and user.rotation_request else {}
+                rotation = read_rotation(live) if token else request
+                desired = build_secret(world, user, token or generate_token(user), pair, rotation)
+                await self._write_secret(desired, live, world.cluster)
                 return f"wrote Secret {desired['metadata']['namespace']}/{desired['metadata']['name']}: {action.why}"
             case SetAuth(on=on, sha256=sha256):
                 await self._members.switch(
                     endpoint, AuthRequest(enabled=on, name=names.ADMIN_TOKEN, sha256=sha256 or None)
                 )
                 return f"turned authentication {'on' if on else 'off'}: {action.why}"
-            case IssueToken(user=user, sha256=sha256):
-                await self._members.issue(endpoint, _build_request(user, user.token_name, sha256))
-                return f"issued the token {user.token_name}: {action.why}"
+            case IssueToken(user=user, name=name, sha256=sha256):
+                await self._members.issue(endpoint, _build_request(user, name, sha256))
+                return f"issued the token {name}: {action.why}"
+            case RotateToken(user=user, live=live, name=name, record=record):
+                token, current = generate_client_token(name), certificate_in(world.cluster, user, live)
+                await self._members.issue(endpoint, _build_request(user, name, hash_token(token)))
+                await self._write_secret(build_secret(world, user, token, current, record), live, world.cluster)
+                return f"issued and stored the token {name}: {action.why}"
             case IssueCertificateToken(user=user, name=name):
                 await self._members.issue(endpoint, _build_request(user, name, None))
                 return f"issued the certificate token {name}: {action.why}"
             case RevokeToken(name=name):
                 await self._members.revoke(endpoint, name)
                 return f"revoked the token {name}: {action.why}"
+
+    async def _write_secret(self, desired: Manifest, live: Manifest | None, cluster: Cluster) -> None:
+        """Raises KubeError 409 if the Secret was created or changed in the meantime."""
+        if live is None:
+            await self._kube.create(desired)
+            return
+        meta = live["metadata"]
+        if changes := build_patch(meta, cluster.spec.common_metadata):
+            changes["resourceVersion"] = meta["resourceVersion"]
+            meta = (await self._kube.merge(build_merge_patch(live, changes)))["metadata"]
+        preconditions = {"uid": meta["uid"], "resourceVersion": meta["resourceVersion"]}
+        await self._kube.apply({**desired, "metadata": {**desired["metadata"], **preconditions}})
 
     async def _read_users(self, cluster: Key) -> ObservedAuth:
         """Returns the RaftUsers that refer to this cluster, or the reason why they cannot be listed."""
@@ -219,13 +235,13 @@ class AuthReconciler:
             else:
                 raise
             return ObservedAuth(users=None, hidden=why)
-        users, unread = [], set()
+        users, unread = [], set[str]()
         for raw in listed:
             try:
                 users.append(parse_user(raw))
             except ValidationError as error:
                 meta = raw["metadata"]
-                unread.add(names.user_token(meta["namespace"], meta["name"]))
+                unread.update(names.user_tokens(meta["namespace"], meta["name"]))
                 unread.add(names.certificate_prefix(meta["uid"]))
                 log.warning("user_not_understood", namespace=meta["namespace"], name=meta["name"], why=str(error))
         cluster_users = sorted((user for user in users if user.cluster == cluster), key=lambda user: user.key)
@@ -236,14 +252,12 @@ class AuthReconciler:
         others: list[User] = []
         certified = set(map(certificate_prefix_of, access.tokens))
         for user in users:
-            token_info = access.tokens.get(user.token_name)
+            tokens = [access.tokens[name] for name in user.token_names if name in access.tokens]
             is_up_to_date = user.status.observed_generation == user.generation and user_status.is_ready(user)
             is_up_to_date &= (user.certificate_prefix in certified) == gets_certificate(cluster, user)
-            (
-                others
-                if is_up_to_date and token_info is not None and has_same_permissions(user, token_info)
-                else lacking
-            ).append(user)
+            is_up_to_date &= user.rotation_request in ("", user.status.rotate_token)
+            is_up_to_date &= len(tokens) == 1 and has_same_permissions(user, tokens[0])
+            (others if is_up_to_date else lacking).append(user)
         failed = self._list_recent_failures()
         lacking = [raft_user for raft_user in lacking if raft_user.key not in failed]
         self._round += MAX_SECRET_READS

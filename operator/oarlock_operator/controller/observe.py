@@ -15,6 +15,7 @@ from oarlock.wire.admin_models import Role
 from .. import names
 from ..admin_client import MemberClient, MemberError
 from ..api.base import Manifest
+from ..api.security import Security, effective_spec
 from ..api.spec import Spec
 from ..api.status import Status
 from ..diagnosis import copies, disk_loss
@@ -26,9 +27,11 @@ from ..k8s.client import Kube, KubeError, NamePrefix
 from ..planner import pod_templates
 from ..planner.certificates import find_surviving_cas
 from ..planner.rules.displaced_voter import list_displacements
+from ..resources import security_record
 from ..resources.admin_secret import TOKEN, is_copy, tokens_in
 from ..resources.common import is_orphaned, is_owned
 from ..resources.services import build_pod_services
+from ..resources.statefulset import mounts_credentials
 from ..state.observed import (
     Barrier,
     Cluster,
@@ -108,15 +111,33 @@ async def read_objects(kube: Kube, namespace: str, name: str, uid: str) -> Obser
         spare_token=spare,
         good_template=await _read_good_template(kube, found_cluster, live),
     )
+    world = await _add_protections(kube, world)
     world = replace(
-        world, children=present | await _read_pod_services(kube, world), neighbor=await _read_neighbor(kube, world)
+        world,
+        children=present | await _read_pod_services(kube, world),
+        neighbor=await _read_neighbor(kube, world),
+        lacks_client_admin=await _lacks_client_admin(kube, world),
     )
     uses_tls = live is not None and stage_of_template(live["spec"]["template"])
-    return (
-        await read_certificates(kube, world)
-        if found_cluster.spec.tls or uses_tls or needs_certificate(world)
-        else world
-    )
+    has_used_tls = world.cluster.spec.tls is not None and world.cluster.status.tls is not None
+    return await read_certificates(kube, world) if uses_tls or has_used_tls or needs_certificate(world) else world
+
+
+async def _add_protections(kube: Kube, world: ObservedState) -> ObservedState:
+    """Applies the recorded protections. Without a record, a certificate shows that the volumes' members used TLS."""
+    world, cluster = security_record.apply_records(world), world.cluster
+    if security_record.is_tls_unknown(world):
+        certificate = await kube.get("v1", "Secret", cluster.namespace, names.certificate_secret(cluster.name))
+        if certificate is not None and is_orphaned(certificate, cluster):
+            return security_record.require_tls(world)
+    return world
+
+
+async def _lacks_client_admin(kube: Kube, world: ObservedState) -> bool:
+    cluster = world.cluster
+    if not cluster.spec.authenticates or world.statefulset is not None or world.pods:
+        return False
+    return await kube.get("v1", "Secret", cluster.namespace, names.client_admin(cluster.name)) is None
 
 
 async def list_claims(kube: Kube, namespace: str, name: str) -> list[Manifest]:
@@ -136,9 +157,10 @@ async def reread_cluster_and_pods(kube: Kube, world: ObservedState) -> ObservedS
         return None
     listed = await kube.list("v1", "Pod", namespace, f"{names.CLUSTER_LABEL}={name}")
     pods = {pod.uid: pod for item in listed if (pod := parse_pod(name, item)) is not None}
+    cluster = parse_cluster(raw).with_protections(Security.of(world.cluster.spec))
     return replace(
         world,
-        cluster=_with_final_backup(parse_cluster(raw), world.statefulset),
+        cluster=_with_final_backup(cluster, world.statefulset),
         pods=tuple(sorted(pods.values(), key=lambda pod: pod.ordinal)),
         observations=tuple(
             replace(seen, pod=pods[seen.pod.uid]) for seen in world.observations if seen.pod.uid in pods
@@ -157,7 +179,7 @@ async def _read_neighbor(kube: Kube, world: ObservedState) -> str:
     if names.client_admin(other) != names.admin_secret(cluster.name) or world.statefulset is not None:
         return ""
     raw = await kube.get(names.API_VERSION, names.KIND, cluster.namespace, other)
-    if raw is None or raw.get("spec", {}).get("auth") is None:
+    if raw is None or (effective_spec(raw).get("auth") is None and raw.get("status", {}).get("bootstrap")):
         return ""
     return other if raw["metadata"]["creationTimestamp"] <= cluster.raw_metadata["creationTimestamp"] else ""
 
@@ -417,7 +439,7 @@ def parse_node(raw: Manifest) -> KubeNode:
 
 def parse_cluster(raw: Manifest) -> Cluster:
     meta = raw["metadata"]
-    return Cluster(
+    cluster = Cluster(
         name=meta["name"],
         namespace=meta["namespace"],
         uid=meta["uid"],
@@ -431,6 +453,7 @@ def parse_cluster(raw: Manifest) -> Cluster:
         raw_status=raw.get("status", {}),
         annotations=meta.get("annotations", {}),
     )
+    return cluster.with_protections(cluster.status.security) if cluster.status.security else cluster
 
 
 def awaits_backup(cluster: Cluster, statefulset: Manifest | None) -> bool:
@@ -498,6 +521,7 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
         initializing=_is_initializing(raw),
         timing=timing_of_pod(raw),
         image=find_member_container(raw).get("image", ""),
+        mounts_credentials=mounts_credentials(raw),
     )
 
 

@@ -19,13 +19,12 @@ from functools import partial
 import structlog
 from pydantic import ValidationError
 
-from oarlock.cluster.token import generate_client_token
-
 from .. import names
 from ..api.base import Manifest
+from ..api.security import effective_spec
 from ..k8s.caching_client import poll
 from ..k8s.client import Kube, KubeError
-from ..resources.client_secrets import build_detach_patch, is_copy, token_name
+from ..resources.client_secrets import build_detach_patch, generate_token, is_copy
 from ..state.users import Key, User, parse_user
 from ..status import kstatus, user_status
 from ..status.condition_metrics import ConditionCollector, ObjectConditions
@@ -59,7 +58,7 @@ def report_ready(user: User, cluster: Manifest | None, watched: str) -> Conditio
             False, "ClusterNotFound", f"RaftCluster {where} does not exist. Create it, or correct spec.cluster."
         )
     is_issued = _is_bootstrapped(cluster) and current and user_status.is_ready(user)
-    if (cluster.get("spec") or {}).get("auth") is None:
+    if _is_bootstrapped(cluster) and effective_spec(cluster).get("auth") is None:  # A new cluster gets it by default.
         return None if is_issued else user_status.report_unconfigured(user)  # The cluster's loop checks a kept token.
     if not is_issued and (reason := _explain_inactive(cluster)):
         why = f"The token will be issued or updated when RaftCluster {where} resumes."
@@ -137,9 +136,7 @@ class UnservedUsersReconciler:
         listed = await self._kube.list(names.API_VERSION, names.KIND, self._namespace)
         clusters = {(item["metadata"]["namespace"], item["metadata"]["name"]): item for item in listed}
         secrets: list[tuple[Key, User | None]] = [
-            (key, None)
-            for key, cluster_manifest in clusters.items()
-            if (cluster_manifest.get("spec") or {}).get("auth") is not None and not _is_bootstrapped(cluster_manifest)
+            (key, None) for key, cluster_manifest in clusters.items() if not _is_bootstrapped(cluster_manifest)
         ]
         secrets += [(user.cluster, user) for user, _ in users if not user_status.is_ready(user)]
         start = self._round % len(secrets) if secrets else 0
@@ -188,7 +185,7 @@ class UnservedUsersReconciler:
         try:
             live = await self._kube.get("v1", "Secret", *key)
             if live is not None and is_copy(live, user):
-                await self._kube.merge(build_detach_patch(live, cluster, generate_client_token(token_name(user))))
+                await self._kube.merge(build_detach_patch(live, cluster, generate_token(user)))
                 what = f"gave the copied Secret {'/'.join(key)} a new endpoint and token"
                 log.info("object_applied", namespace=key[0], what=what)
         except KubeError as error:

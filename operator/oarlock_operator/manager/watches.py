@@ -94,7 +94,8 @@ class UserEvents:
         """Handles one watch event. The RaftUser in `raw` may lack fields that the current schema requires."""
         meta, named = raw["metadata"], (raw.get("spec") or {}).get("cluster") or {}
         cluster = (named.get("namespace") or meta["namespace"], named.get("name", ""))
-        now = cluster, (meta.get("generation"), meta.get("deletionTimestamp"))
+        rotation = (meta.get("annotations") or {}).get(names.ROTATE_ANNOTATION)
+        now = cluster, (meta.get("generation"), meta.get("deletionTimestamp"), rotation)
         before = self._versions.pop(meta["uid"], None) if gone else self._versions.get(meta["uid"])
         if not gone:
             self._versions[meta["uid"]] = now

@@ -30,6 +30,7 @@ class Bootstrap:
 
     pod: Pod
     intent: BootstrapStatus
+    authentication: bool | None = None  # as in `BootstrapRequest`
 
 
 @dataclass(frozen=True, slots=True)

@@ -44,6 +44,7 @@ from .rules.scale_up import find_joining_pods
 from .rules.storage_class import find_start_obstacle
 from .saved_field_managers import build_managers_patch
 from .secret_lifecycle import ReplaceSecret, ReplaceToken
+from .secure_defaults import MakeClientAdmin, WriteDefaults, plan_defaults
 from .user_certificates import WriteUserCa, plan_ca
 
 
@@ -93,6 +94,8 @@ ChildStep: TypeAlias = (
     | ReplaceSecret
     | TakeFields
     | WriteUserCa
+    | WriteDefaults
+    | MakeClientAdmin
 )
 
 
@@ -114,6 +117,8 @@ def find_target(world: ObservedState, step: ChildStep) -> tuple[str, str]:
             return "Secret", names.certificate_secret(world.cluster.name)
         case WriteUserCa():
             return "Secret", names.user_ca_secret(world.cluster.name)
+        case MakeClientAdmin():
+            return "Secret", names.client_admin(world.cluster.name)
         case _:
             return step.manifest["kind"], step.manifest["metadata"]["name"]
 
@@ -188,7 +193,8 @@ def plan_children(world: ObservedState, diagnosis: Diagnosis) -> list[ChildStep]
     new = not diagnosis.initialised and not (bootstrap is not None and bootstrap.cluster_id)
     if world.cluster.deleting or world.cluster.paused or (new and list_name_conflicts(world)):
         return []
-    return list(_plan_steps(world, diagnosis))
+    defaults = plan_defaults(world, diagnosis)
+    return [defaults] if defaults else list(_plan_steps(world, diagnosis))
 
 
 def _plan_steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
@@ -205,8 +211,13 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSte
     yield from list(_plan_secrets(world)) or secret_lifecycle.update_secret_metadata(
         world, diagnosis, names.admin_secret(cluster.name), like_volumes=False
     )
-    yield from _plan_certificates(world, diagnosis)
+    certificate_steps = list(_plan_certificates(world, diagnosis))
+    yield from certificate_steps
     yield from _plan_user_ca(world, diagnosis)
+    # The kubelet can take a minute to deliver the administrator's Secret to a running Pod, and that Secret has the CA.
+    awaits_ca = world.lacks_client_admin and not world.certified and bool(certificate_steps)
+    if world.lacks_client_admin and not awaits_ca:
+        yield MakeClientAdmin()
     resuming = is_resuming(world) and diagnosis.verdict is not ClusterHealth.HEALTHY
     hibernated_replicas = 0  # the number of replicas before hibernation
     if resuming or diagnosis.verdict is ClusterHealth.HIBERNATED:
@@ -224,7 +235,7 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSte
         live = world.children.get(key)
         if key not in others and _needs_apply(live, manifest):
             yield from _apply_if_changed(services.reset_ip_families(manifest, live), live)
-    if f"StatefulSet/{cluster.name}" not in others:
+    if f"StatefulSet/{cluster.name}" not in others and not awaits_ca:
         yield from _plan_statefulset(world, diagnosis, hibernated_replicas)
     yield from _restart_copied_pods(world, copies.list_foreign_pods(world))
     yield from _delete_unused_services(world)

@@ -28,7 +28,7 @@ from ..diagnosis.old_release import find_old_release
 from ..diagnosis.outage import hash_request, predates_outage
 from ..diagnosis.tls_migration import can_reach_peers, choose_stage
 from ..resources import mutations, recorded_defaults
-from ..resources.statefulset import Template, build_template, read_requested_image
+from ..resources.statefulset import Template, build_template, mounts_credentials, read_requested_image
 from ..state.observed import ObservedState, Pod
 from ..state.pod_status import find_member_container
 from ..state.timing import describe_conflict, timing_of_pod, timing_of_spec
@@ -40,7 +40,23 @@ def render_spec(world: ObservedState) -> Template:
     """Returns the template that the spec requests. Members of an old release keep their image."""
     kept = find_current_image(world) if find_old_release(world) else find_kept_image(world)
     cluster = world.cluster.with_spec(image=kept) if kept else world.cluster
-    return build_template(cluster, world.default_image, choose_stage(world), recorded_defaults.read_defaults(world))
+    inputs = cluster, world.default_image, choose_stage(world), recorded_defaults.read_defaults(world)
+    template = build_template(*inputs)
+    return build_template(*inputs, with_credentials=True) if _adds_credentials(world, template) else template
+
+
+def _adds_credentials(world: ObservedState, without: Template) -> bool:
+    """Returns True if the Pods should mount the administrator's Secret. `without` is their template without it.
+
+    The mount is only a convenience, so it never causes a restart. An existing cluster gets it with its next update.
+    """
+    live, status = world.statefulset, world.cluster.status
+    if live is None and world.pods:
+        return any(pod.mounts_credentials for pod in world.pods)
+    known = {read_live_hash(world), status.operation.target if status.operation else ""}
+    known |= {status.rollout.good_hash, status.rollout.failed_hash} if status.rollout else set()
+    is_mounted = live is not None and mounts_credentials(live["spec"]["template"])
+    return without.hash not in known and (is_mounted or world.cluster.spec.auth is not None)
 
 
 def has_failed(world: ObservedState) -> bool:

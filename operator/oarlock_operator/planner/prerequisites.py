@@ -2,7 +2,7 @@
 
 | Object | What waits for it |
 |---|---|
-| The Secrets and the NetworkPolicy of a new cluster, and the Secrets and Pods of a copy | Everything. |
+| The defaults, the Secrets and the NetworkPolicy of a new cluster, and the Secrets and Pods of a copy | Everything. |
 | The annotation of a PVC | The bootstrap, and adding members. |
 | The annotation that discards a PVC | The removal of its member. |
 | A higher `minAvailable` in the budget | Adding members. |
@@ -42,6 +42,7 @@ from .certificates import WriteCertificate
 from .children import Apply, ChildStep, DeleteChild, PatchMetadata, find_target, is_optional
 from .restored_field_ownership import TakeFields
 from .secret_lifecycle import replace_inherited_secrets
+from .secure_defaults import WriteDefaults
 
 
 def blocks_everything(world: ObservedState, diagnosis: Diagnosis, step: ChildStep) -> bool:
@@ -51,7 +52,7 @@ def blocks_everything(world: ObservedState, diagnosis: Diagnosis, step: ChildSte
         return not world.pods and (world.statefulset is None or f"{kind}/{name}" not in world.children)
     if kind == "Secret" and not is_optional(step):
         return (world.statefulset is None and not world.pods) or bool(replace_inherited_secrets(world, diagnosis))
-    return kind == "Pod"
+    return kind == "Pod" or isinstance(step, WriteDefaults)
 
 
 def blocks_step(world: ObservedState, failed: ChildStep, later: ChildStep) -> bool:

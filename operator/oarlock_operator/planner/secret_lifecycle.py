@@ -13,7 +13,7 @@ from ..api import common_metadata
 from ..api.base import Manifest
 from ..diagnosis import copies
 from ..diagnosis.diagnose import Diagnosis
-from ..resources.client_secrets import token_name
+from ..resources.client_secrets import list_token_names
 from ..resources.common import deletes_volumes, is_owned
 from ..state.observed import ObservedState
 from .certificates import MakeCa, WriteCertificate, is_ca_lost, is_deleted, plan_step
@@ -115,9 +115,11 @@ def describe_lost_secrets(world: ObservedState) -> Iterator[str]:
         )
     if access is None or cluster.spec.auth is None:
         return
-    missing = {user.key: token_name(user) for user in access.users or () if access.secrets.get(user.key, {}) is None}
+    missing = {
+        user.key: list_token_names(user) for user in access.users or () if access.secrets.get(user.key, {}) is None
+    }
     if access.admin is None and cluster.spec.auth.enabled:
-        missing[cluster.namespace, names.client_admin(cluster.name)] = token_name(None)
-    for key, token in missing.items():
-        if token in access.tokens:
+        missing[cluster.namespace, names.client_admin(cluster.name)] = list_token_names(None)
+    for key, token_names in missing.items():
+        if not access.tokens.keys().isdisjoint(token_names):
             yield f"Secret {'/'.join(key)} is missing, so its credentials are replaced. Its clients must reload it."

@@ -16,8 +16,9 @@ from __future__ import annotations
 import base64
 import hashlib
 import re
+from collections.abc import Mapping
 
-from oarlock.cluster.token import decode_token
+from oarlock.cluster.token import decode_token, generate_client_token
 from oarlock.tls.ca import KeyPair, common_name
 
 from .. import names
@@ -43,7 +44,7 @@ def build_connection_data(world: ObservedState, token: str) -> dict[str, str]:
     cluster, stages = world.cluster, {pod.tls_stage for pod in world.pods}
     tls_requested = stage_of_spec(cluster.spec.tls) is not TlsStage.PLAIN
     tls_still_required = TlsStage.REQUIRED in stages
-    scheme = "https" if (tls_requested or tls_still_required) and stages and TlsStage.PLAIN not in stages else "http"
+    scheme = "https" if (tls_requested or tls_still_required) and TlsStage.PLAIN not in stages else "http"
     data = {ENDPOINT: names.endpoint(cluster.name, cluster.namespace, scheme), **_build_credentials(token)}
     return data | ({AUTHORITY: world.authorities} if world.certified else {})
 
@@ -53,8 +54,14 @@ def _build_credentials(token: str) -> dict[str, str]:
     return {TOKEN: token, USERNAME: token.rpartition(".")[0], PASSWORD: token}
 
 
-def build_secret(world: ObservedState, user: User | None, token: str, pair: KeyPair | None = None) -> Manifest:
-    """Returns the Secret of a RaftUser, or the administrator's Secret if `user` is None."""
+def build_secret(
+    world: ObservedState,
+    user: User | None,
+    token: str,
+    pair: KeyPair | None = None,
+    rotation: Mapping[str, str] | None = None,
+) -> Manifest:
+    """Returns the Secret of a RaftUser with the annotations `rotation`, or the administrator's if `user` is None."""
     cluster = world.cluster
     data = {key: base64.b64encode(text.encode()).decode() for key, text in build_connection_data(world, token).items()}
     if user is None:
@@ -70,27 +77,39 @@ def build_secret(world: ObservedState, user: User | None, token: str, pair: KeyP
         "namespace": user.namespace,
         "labels": {"app.kubernetes.io/managed-by": names.MANAGER},
         "ownerReferences": [owner],
+        **({"annotations": dict(rotation)} if rotation else {}),
     }
     meta = with_common(meta, with_record(cluster.spec.common_metadata))
     return annotate_hash({"apiVersion": "v1", "kind": "Secret", "metadata": meta, "type": "Opaque", "data": data})
 
 
-def token_name(user: User | None) -> str:
-    return names.ADMIN_TOKEN if user is None else user.token_name
+def read_rotation(live: Manifest | None) -> dict[str, str]:
+    """Returns the annotations of a RaftUser's Secret that record the last rotation of its token."""
+    annotations = (live or {}).get("metadata", {}).get("annotations") or {}
+    return {key: annotations[key] for key in (names.ROTATE_ANNOTATION, names.OVERLAP_ANNOTATION) if key in annotations}
+
+
+def list_token_names(user: User | None) -> tuple[str, ...]:
+    """Returns the names that the token can have. A new Secret uses the first."""
+    return (names.ADMIN_TOKEN,) if user is None else user.token_names
+
+
+def generate_token(user: User | None) -> str:
+    return generate_client_token(list_token_names(user)[0])
 
 
 def token_in(live: Manifest | None, user: User | None) -> str:
     """Returns the token in a Secret, or an empty string if the Secret has no valid token for `user`.
 
-    A valid token has the form `NAME.SECRET`. NAME must be `token_name(user)`, and SECRET must have at least
-    `SHORTEST_SECRET` characters.
+    A valid token has the form `NAME.SECRET`. NAME must be in `list_token_names(user)`, and SECRET must have at
+    least `SHORTEST_SECRET` characters.
     """
     try:
         token = decode_token(base64.b64decode(((live or {}).get("data") or {}).get(TOKEN, "")))
     except ValueError:
         return ""
     name, _, rest = token.rpartition(".")
-    return token if name == token_name(user) and len(rest) >= SHORTEST_SECRET else ""
+    return token if name in list_token_names(user) and len(rest) >= SHORTEST_SECRET else ""
 
 
 def gets_certificate(cluster: Cluster, user: User) -> bool:
@@ -137,7 +156,8 @@ def is_copy(live: Manifest | None, user: User | None) -> bool:
     if user is None:  # the administrator's token has the same name in every cluster, so compare the endpoint
         match = re.fullmatch(r"https?://[^.]+\.([^.]+)\.svc:\d+", _read_text(live, ENDPOINT))
         return match is not None and match[1] != meta["namespace"] and bool(token_in(live, None))
-    match = re.match(rf"{re.escape(names.USER_TOKENS)}([^.]+)\.{re.escape(user.name)}\.", _read_text(live, TOKEN))
+    pattern = rf"{re.escape(names.USER_TOKENS)}([^.]+)\.{re.escape(user.name)}(?:{names.SECOND_TOKEN})?\."
+    match = re.match(pattern, _read_text(live, TOKEN))
     return match is not None and match[1] != user.namespace
 
 
@@ -175,7 +195,7 @@ def is_up_to_date(world: ObservedState, user: User | None, live: Manifest | None
     pair = certificate_in(world.cluster, user, live) if user is not None else None
     if pair is None and has_issued_certificate(live):
         return False
-    desired = build_secret(world, user, token, pair)
+    desired = build_secret(world, user, token, pair, read_rotation(live))
     # The Secret may have additional owners, and an admission policy may change its labels. The hash covers both.
     digest = desired["metadata"]["annotations"][names.DESIRED_ANNOTATION]
     desired["metadata"] = {"annotations": {names.DESIRED_ANNOTATION: digest}}

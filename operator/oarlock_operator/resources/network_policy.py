@@ -39,11 +39,12 @@ def build_policy(cluster: Cluster, operator_namespace: str) -> Manifest:
     backups = {"podSelector": {"matchLabels": {names.BACKUP_OF_LABEL: cluster.name}}}
     settings = cluster.spec.network_policy or NetworkPolicySettings()
     clients: Manifest = {"ports": [_build_port(names.CLIENT_PORT)]}
-    if settings.clients_from is not None:
+    if settings.allowed_clients is not None:
         labeled = {"podSelector": {"matchLabels": {names.CLIENT_OF_LABEL: cluster.name}}}
-        clients["from"] = [members, operator, backups, labeled, *_dump_sources(settings.clients_from)]
+        clients["from"] = [members, operator, backups, labeled, *_dump_sources(settings.allowed_clients)]
     ingress = [clients, {"ports": [_build_port(names.PEER_PORT)], "from": [members, operator, backups]}]
-    scrapers = [{"namespaceSelector": {}}] if settings.metrics_from is None else _dump_sources(settings.metrics_from)
+    allowed = settings.allowed_scrapers
+    scrapers = [{"namespaceSelector": {}}] if allowed is None else _dump_sources(allowed)
     if scrapers:
         ingress.append({"ports": [_build_port(names.OPS_PORT)], "from": scrapers})
     spec = {**members, "policyTypes": ["Ingress"], "ingress": ingress}

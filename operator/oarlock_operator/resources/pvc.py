@@ -16,6 +16,7 @@ from ..api.base import Manifest
 from ..api.common_metadata import build_patch
 from ..quantities import evaluate_quantity, format_size
 from ..state.observed import Cluster, Volume
+from . import security_record
 from .common import build_merge_patch, deletes_volumes, is_owned
 
 MIN_SIZE = "128Mi"
@@ -42,7 +43,8 @@ def build_metadata_patch(cluster: Cluster, volume: Volume, member: str = "", *, 
     temporary = _is_temporary(cluster, volume, new=new)
     live = is_owned(volume.manifest, cluster), volume.member, volume.temporary
     is_annotated = {*names.UNPRUNED, *_record_class(cluster, volume)} <= _read_annotations(volume).keys()
-    if (deletes_volumes(cluster), node_id, temporary) == live and is_annotated:
+    has_record = security_record.build_annotation(cluster).items() <= _read_annotations(volume).items()
+    if (deletes_volumes(cluster), node_id, temporary) == live and is_annotated and has_record:
         return None
     return _build_claim(cluster, volume, node_id, read_requested_size(volume), temporary=temporary)
 
@@ -96,7 +98,7 @@ def _build_claim(cluster: Cluster, volume: Volume, node_id: str, size: str, *, t
     # The claim template of an older StatefulSet lacks the annotations for Argo CD. A user's own values are kept.
     annotations = {key: _read_annotations(volume).get(key, value) for key, value in names.UNPRUNED.items()}
     annotations |= {names.MEMBER_ANNOTATION: node_id} if node_id else {}
-    annotations |= _record_class(cluster, volume)
+    annotations |= _record_class(cluster, volume) | security_record.build_annotation(cluster)
     if temporary or volume.temporary:  # "false" is explicit, because another field manager could keep an omitted key
         annotations[names.TEMPORARY_ANNOTATION] = "true" if temporary else "false"
     owners = [names.owner(cluster.name, cluster.uid, controller=False)] if deletes_volumes(cluster) else []

@@ -23,12 +23,12 @@ from .. import names
 from ..api.base import Manifest
 from ..api.common_metadata import build_patch, with_common, with_record
 from ..api.pod import PodSettings
-from ..api.spec import USAGE, ClientCa
+from ..api.spec import USAGE, ClientCa, Tls
 from ..quantities import evaluate_quantity
 from ..state.observed import Cluster
 from ..state.pod_status import KEEP_OUTPUT, find_member_container
 from ..state.timing import DEFAULT_DRAIN_SECONDS, timing_of_pod
-from ..state.tls_stage import TlsStage
+from ..state.tls_stage import TlsStage, stage_of_template
 from .certificates import USER_CA_KEY
 from .common import build_child, compute_hash
 from .placement import spread_over_zones
@@ -46,6 +46,8 @@ SCRAPE_ANNOTATIONS = {
 CERTIFICATE_DIRECTORY = "/etc/oarlock/certificate"
 CLIENT_CA_DIRECTORY = "/etc/oarlock/client-ca"
 USER_CA_DIRECTORY = "/etc/oarlock/user-ca"
+CLIENT_CA_VOLUME, USER_CA_VOLUME, CREDENTIALS_VOLUME = "oarlock-client-ca", "oarlock-user-ca", "oarlock-credentials"
+CREDENTIALS_DIRECTORY = "/var/run/secrets/oarlock"  # where the `oarlock` command looks by default
 NAMESPACE_DIRECTORY = "/etc/oarlock/namespace"
 """This directory stops a member from starting in a Pod that was copied to another namespace.
 
@@ -68,14 +70,19 @@ class Template:
 
 
 def build_template(
-    cluster: Cluster, default_image: str, stage: TlsStage = TlsStage.PLAIN, defaults: Defaults = NO_DEFAULTS
+    cluster: Cluster,
+    default_image: str,
+    stage: TlsStage = TlsStage.PLAIN,
+    defaults: Defaults = NO_DEFAULTS,
+    *,
+    with_credentials: bool = False,
 ) -> Template:
     """Returns the Pod template for the cluster's spec. The result is cached and shared, so do not modify it."""
     resources = cluster.spec.resources
     resources_json = resources.model_dump_json(by_alias=True, exclude_none=True) if resources is not None else ""
     if resources is None and defaults.requests:
         resources_json = json.dumps({"requests": dict(defaults.requests)})
-    ops = stage is not TlsStage.PLAIN and cluster.spec.tls is not None and cluster.spec.tls.ops_port
+    ops = stage is not TlsStage.PLAIN and cluster.spec.tls is not None and bool(cluster.spec.tls.ops_port)
     settings = cluster.spec.pod.model_dump_json(exclude_none=True) if cluster.spec.pod is not None else ""
     image = cluster.spec.image or default_image
     variables = tuple(cluster.spec.member_variables().items())
@@ -92,6 +99,7 @@ def build_template(
         cluster.spec.client_ca,
         cluster.spec.has_user_certificates,
         json.dumps(cluster.spec.common_metadata),
+        with_credentials,
     )
 
 
@@ -109,6 +117,7 @@ def _build_template(
     client_ca: ClientCa | None,
     user_certificates: bool,
     common_metadata: str,
+    with_credentials: bool,
 ) -> Template:
     metadata = {"labels": names.labels(name), "annotations": SCRAPE_ANNOTATIONS | names.UNPRUNED}
     if USAGE["etcd_metrics"].variable in dict(variables):
@@ -126,6 +135,8 @@ def _build_template(
     _extend_shutdown(body)
     pod_settings = PodSettings.model_validate_json(settings or "{}")
     apply_pod_settings(body, pod_settings)
+    if with_credentials:
+        _add_credentials(body, name)
     body["metadata"] = with_common(body["metadata"], json.loads(common_metadata))
     if defaults.spread_over_zones:
         spread_over_zones(body["spec"], name, pod_settings)
@@ -285,20 +296,60 @@ def _add_client_ca(body: Manifest, source: ClientCa) -> None:
     """
     (container,) = body["spec"]["containers"]
     container["args"].append(f"--tls-client-ca={CLIENT_CA_DIRECTORY}/ca.crt")
-    container["volumeMounts"].append({"name": "oarlock-client-ca", "mountPath": CLIENT_CA_DIRECTORY, "readOnly": True})
+    container["volumeMounts"].append({"name": CLIENT_CA_VOLUME, "mountPath": CLIENT_CA_DIRECTORY, "readOnly": True})
     items = [{"key": source.key, "path": "ca.crt"}]
     secret, config_map = {"secretName": source.name, "items": items}, {"name": source.name, "items": items}
     volume = {"secret": secret} if source.kind == "Secret" else {"configMap": config_map}
-    body["spec"]["volumes"].append({"name": "oarlock-client-ca", **volume})
+    body["spec"]["volumes"].append({"name": CLIENT_CA_VOLUME, **volume})
 
 
 def _add_user_ca(body: Manifest, name: str) -> None:
     """Adds the CAs of the RaftUsers' certificates to a Pod template, in place. The private key is not mounted."""
     (container,) = body["spec"]["containers"]
     container["env"].append({"name": "OARLOCK_TLS_TOKEN_CA", "value": f"{USER_CA_DIRECTORY}/{USER_CA_KEY}"})
-    container["volumeMounts"].append({"name": "oarlock-user-ca", "mountPath": USER_CA_DIRECTORY, "readOnly": True})
+    container["volumeMounts"].append({"name": USER_CA_VOLUME, "mountPath": USER_CA_DIRECTORY, "readOnly": True})
     secret = {"secretName": names.user_ca_secret(name), "items": [{"key": USER_CA_KEY, "path": USER_CA_KEY}]}
-    body["spec"]["volumes"].append({"name": "oarlock-user-ca", "secret": secret})
+    body["spec"]["volumes"].append({"name": USER_CA_VOLUME, "secret": secret})
+
+
+def _add_credentials(body: Manifest, name: str) -> None:
+    """Mounts the administrator's Secret for `oarlock` commands that users run in the Pod, in place.
+
+    This reveals nothing, because such a command can already read the cluster token. The members do not need the Secret.
+    """
+    mounts = body["spec"]["containers"][0]["volumeMounts"]
+    is_taken = mounts_credentials(body) or any(mount["mountPath"] == CREDENTIALS_DIRECTORY for mount in mounts)
+    if not is_taken:  # by spec.pod
+        mounts.append({"name": CREDENTIALS_VOLUME, "mountPath": CREDENTIALS_DIRECTORY, "readOnly": True})
+        secret = {"secretName": names.client_admin(name), "optional": True, "defaultMode": 0o440}
+        body["spec"]["volumes"].append({"name": CREDENTIALS_VOLUME, "secret": secret})
+
+
+def mounts_credentials(template: Manifest) -> bool:
+    """Returns True if a Pod or a Pod template mounts the administrator's Secret."""
+    return _find_volume(template, CREDENTIALS_VOLUME) is not None
+
+
+def read_tls(template: Manifest) -> Tls | None:
+    """Returns the settings that a Pod template reveals, or None if its members accept plaintext from each other."""
+    stage = stage_of_template(template)
+    if stage.scheme != "https":
+        return None
+    client_ca = None
+    if volume := _find_volume(template, CLIENT_CA_VOLUME):
+        secret, config_map = volume.get("secret", {}), volume.get("configMap", {})
+        key = (secret or config_map)["items"][0]["key"]
+        client_ca = ClientCa(secret_name=secret.get("secretName"), config_map_name=config_map.get("name"), key=key)
+    return Tls(
+        mode="Required" if stage is TlsStage.REQUIRED else "Permissive",
+        ops_port="--tls-ops=required" in find_member_container(template).get("args", ()),
+        client_ca=client_ca,
+        user_certificates=_find_volume(template, USER_CA_VOLUME) is not None or None,
+    )
+
+
+def _find_volume(template: Manifest, name: str) -> Manifest | None:
+    return next((volume for volume in template.get("spec", {}).get("volumes", ()) if volume["name"] == name), None)
 
 
 def _build_pod(name: str, namespace: str, image: str, resources: str, scheme: str) -> dict[str, Any]:

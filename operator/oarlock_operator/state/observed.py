@@ -16,6 +16,7 @@ from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
 
 from .. import names
 from ..api.base import Manifest
+from ..api.security import Security, fill_omitted
 from ..api.spec import Spec
 from ..api.status import Status
 from .archiver import ObservedArchiver
@@ -27,7 +28,7 @@ from .users import ObservedAuth
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """A RaftCluster object as read from the API server."""
+    """A RaftCluster object as read from the API server. `spec` includes the earlier protections that it omits."""
 
     name: str
     namespace: str
@@ -42,9 +43,17 @@ class Cluster:
     raw_metadata: Mapping[str, Any] = field(default_factory=dict)
     raw_status: Manifest = field(default_factory=dict)
     annotations: Mapping[str, str] = field(default_factory=dict)
+    stated_security: Security | None = None  # the settings in the stored spec, if `spec` has further protections
 
     def with_spec(self, **changes: Any) -> Cluster:
         return replace(self, spec=self.spec.model_copy(update=changes))
+
+    def with_protections(self, earlier: Security) -> Cluster:
+        """Returns the cluster with the protections of `earlier` wherever its spec omits a field."""
+        current = Security.of(self.spec)
+        if (filled := fill_omitted(current, earlier)) == current:
+            return self
+        return replace(self.with_spec(**dict(filled)), stated_security=self.stated_security or current)
 
     @property
     def scope(self) -> str:
@@ -117,6 +126,7 @@ class Pod:
     initializing: bool = False  # An init container has not finished. A backup tool may be filling the volume.
     timing: Timing = DEFAULT_TIMING
     image: str = ""  # the image of the member's container
+    mounts_credentials: bool = False  # whether the Pod mounts the administrator's Secret
 
     @property
     def started(self) -> bool:
@@ -161,6 +171,10 @@ class Volume:
     @property
     def owners(self) -> list[Manifest]:
         return list(self.manifest.get("metadata", {}).get("ownerReferences", []))
+
+    def is_owned_by_predecessor(self, cluster: Cluster) -> bool:
+        """Returns True if an earlier RaftCluster owns the PVC. Garbage collection will delete such a PVC."""
+        return any(owner["uid"] != cluster.uid for owner in self.owners if owner["kind"] == names.KIND)
 
     @property
     def pending(self) -> bool:
@@ -273,6 +287,7 @@ class ObservedState:
     client_ca: Manifest | None = field(default=None, repr=False)  # the object that `spec.tls.clientCA` names
     surviving_cas: str = ""  # the CAs to trust while the Secret with the members' certificate is missing
     neighbor: str = ""  # an older RaftCluster that needs the name of this cluster's admin Secret
+    lacks_client_admin: bool = False  # whether the first Pods would start without the administrator's Secret
     token: str = field(default="", repr=False)
     spare_token: str = field(default="", repr=False)  # the token in the copy of the admin Secret
     surroundings: Surroundings | None = None  # None if there was no reason to read these objects

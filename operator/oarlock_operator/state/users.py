@@ -31,6 +31,7 @@ class User:
     spec: UserSpec
     status: UserStatus
     deleting: bool = False
+    rotation_request: str = ""  # the value of the annotation that requests a new token
 
     @property
     def key(self) -> Key:
@@ -42,8 +43,13 @@ class User:
         return self.spec.cluster.namespace or self.namespace, self.spec.cluster.name
 
     @property
+    def token_names(self) -> tuple[str, str]:
+        return names.user_tokens(self.namespace, self.name)
+
+    @property
     def token_name(self) -> str:
-        return names.user_token(self.namespace, self.name)
+        """The name of the token in a new Secret."""
+        return self.token_names[0]
 
     @property
     def certificate_prefix(self) -> str:
@@ -101,7 +107,18 @@ class IssueToken:
     """Register a user's token with the members, or update the permissions of that token."""
 
     user: User
+    name: str
     sha256: str
+
+
+@dataclass(frozen=True, slots=True)
+class RotateToken:
+    """Register a new random token as `name`, and then write it to the user's Secret, with the annotations `record`."""
+
+    user: User
+    live: Manifest
+    name: str
+    record: Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +134,7 @@ class RevokeToken:
     name: str
 
 
-AuthStep: TypeAlias = WriteSecret | SetAuth | IssueToken | IssueCertificateToken | RevokeToken
+AuthStep: TypeAlias = WriteSecret | SetAuth | IssueToken | RotateToken | IssueCertificateToken | RevokeToken
 
 
 def parse_user(raw: Manifest) -> User:
@@ -130,4 +147,5 @@ def parse_user(raw: Manifest) -> User:
         spec=UserSpec.model_validate(raw.get("spec", {})),
         status=UserStatus.model_validate(raw.get("status", {})),
         deleting="deletionTimestamp" in meta,
+        rotation_request=(meta.get("annotations") or {}).get(names.ROTATE_ANNOTATION, ""),
     )

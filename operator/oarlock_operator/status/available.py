@@ -1,7 +1,8 @@
 """Lists the rules of the condition Available. The first rule that applies decides. This module is pure.
 
 The condition is True if the leader has proven its quorum with a barrier (a linearizable read), the cluster accepts
-and commits writes, and its Service exists and has a Ready Pod.
+and commits writes, and its Service exists and has a Ready Pod. It does not become True before the administrator's
+Secret works, because scripts wait for the condition and then use that Secret.
 """
 
 from __future__ import annotations
@@ -24,6 +25,8 @@ from ..diagnosis.pod_diagnostics import (
 from ..planner.actions import Decision, Wait
 from ..planner.children import explain_name_conflicts
 from ..planner.rules import wait_for_detach
+from ..planner.rules.auth import is_admin_registered
+from ..resources.client_secrets import is_up_to_date
 from ..state.disk_evidence import ONLY_CORRUPT_DATA, has_only_corrupt_data
 from ..state.observed import ObservedState, voters_of
 from .verdicts import HIBERNATED, Verdict, describe_commit_stall, describe_full_disks, describe_partial_failures, join
@@ -72,7 +75,20 @@ def _with_leader(world: ObservedState, diagnosis: Diagnosis, decision: Decision)
     if f"Service/{world.cluster.name}" not in world.children:
         remedy = "Resume the operator to recreate it." if world.cluster.paused else "The operator tries to recreate it."
         return Verdict(False, "ServiceMissing", f"Clients cannot connect, because the Service is missing. {remedy}")
+    if _awaits_credentials(world):
+        return Verdict(False, "AwaitingCredentials", "The administrator's token is being registered with the members.")
     return Verdict(True, "QuorumHealthy", f"{leader.pod.name} is the leader and has a quorum.")
+
+
+def _awaits_credentials(world: ObservedState) -> bool:
+    """A Secret that cannot be written, or that is replaced later, does not make a working cluster unavailable."""
+    cluster, access = world.cluster, world.access
+    was_available = any((one.type, one.status) == ("Available", "True") for one in cluster.status.conditions)
+    if was_available or not cluster.spec.authenticates or cluster.paused or cluster.deleting:
+        return False
+    if access is None:  # The tokens are read once the bootstrap or the adoption is recorded.
+        return cluster.status.bootstrap is None or not cluster.status.bootstrap.cluster_id
+    return is_up_to_date(world, None, access.admin) and not is_admin_registered(access)
 
 
 def _leader_unreachable(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Verdict | None:

@@ -22,6 +22,7 @@ from oarlock.wire.machine_summary import summarize_machine
 
 from .. import names
 from ..api.archive import ARCHIVING
+from ..api.security import Security
 from ..api.status import (
     AUTH_LEFT_ENABLED,
     AUTH_LEFT_ENABLED_MESSAGE,
@@ -48,6 +49,7 @@ from ..state.observed import Cluster, MemberObservation, ObservedState
 from ..state.tls_stage import TlsStage
 from . import conditions, convergence, kstatus, stall_detection
 from .progress import build_progress
+from .secure import report_secure
 from .verdicts import describe_stuck_pods, join
 
 INTENT_FIELDS = (
@@ -89,7 +91,7 @@ def build_status(
         progressing = replace(progressing, message=join(progressing.message, advice))
     if degraded.status:
         degraded = replace(degraded, message=join(degraded.message, advice))
-    condition_values = [available, progressing, degraded]
+    condition_values = [available, progressing, degraded, report_secure(world, diagnosis)]
     archive = world.archiver.report if world.archiver is not None else None
     if archive is not None:
         condition_values.append(
@@ -121,6 +123,7 @@ def build_status(
         known_revision=compute_known_revision(world),
         snapshot_now=snapshots.find_completed_request(world, diagnosis),
         rotate_token=request_of(world.children.get(f"Secret/{names.admin_secret(cluster.name)}")),
+        security=Security.of(cluster.spec),
         auth_left_enabled=auth_left_enabled.is_left_enabled(world, diagnosis) or None,
         tls=_build_tls(world),
         archive=archive.status if archive is not None else None,
@@ -141,7 +144,7 @@ def is_serving(desired: Status, cluster: Cluster) -> bool | None:
     because it has not yet reached its initial number of voters, or is hibernated, paused or being deleted.
     """
     available = next(condition for condition in desired.conditions if condition.type == "Available")
-    silent = available.reason in ("AwaitingBootstrap", "WaitingForVoters", "Hibernated")
+    silent = available.reason in ("AwaitingBootstrap", "WaitingForVoters", "AwaitingCredentials", "Hibernated")
     # A RaftCluster that was created again has no record yet, but its volumes hold a cluster that should be serving.
     is_new = cluster.status.bootstrap is None and available.reason != "QuorumUncertain"
     if is_new or silent or cluster.paused or cluster.deleting:

@@ -10,7 +10,7 @@ from ..api.base import Manifest
 from ..api.user import UserCondition, UserStatus
 from ..planner import user_certificates
 from ..planner.rules.auth import is_accepted, is_certificate_registered, is_registered
-from ..resources.client_secrets import certificate_in, certificate_name_in, is_name_taken, is_up_to_date
+from ..resources.client_secrets import certificate_in, certificate_name_in, is_name_taken, is_up_to_date, read_rotation
 from ..state.observed import ObservedState
 from ..state.users import ObservedAuth, User
 from . import kstatus
@@ -29,7 +29,11 @@ GRACE_SECONDS = {
 def build_status(world: ObservedState, access: ObservedAuth, user: User, now: datetime) -> UserStatus:
     """Returns the user's new status, or its current status if this reconcile has no new information."""
     condition = report_ready(world, access, user)
-    return user.status if condition is None else build_from_condition(user, condition, now)
+    if condition is None:
+        return user.status
+    status = build_from_condition(user, condition, now)
+    handled = read_rotation(access.secrets.get(user.key)).get(names.ROTATE_ANNOTATION)
+    return status.model_copy(update={"rotate_token": handled}) if condition.status else status
 
 
 def build_from_condition(user: User, condition_value: ConditionValue, now: datetime) -> UserStatus:
@@ -42,6 +46,7 @@ def build_from_condition(user: User, condition_value: ConditionValue, now: datet
         conditions = kstatus.build_with_ready(condition_value, GRACE_SECONDS, before, user.generation, now)
     return UserStatus(
         observed_generation=user.generation,
+        rotate_token=user.status.rotate_token,
         conditions=tuple(UserCondition.model_validate(condition.model_dump()) for condition in conditions),
     )
 
@@ -53,7 +58,7 @@ def is_ready(user: User) -> bool:
 def build_manifest(user: User, desired: UserStatus) -> Manifest:
     """Returns the manifest to apply to the status subresource."""
     meta = {"name": user.name, "namespace": user.namespace, "uid": user.uid}
-    body = desired.model_dump(mode="json", by_alias=True)
+    body = desired.model_dump(mode="json", by_alias=True, exclude_none=True)
     return {"apiVersion": names.API_VERSION, "kind": names.USER_KIND, "metadata": meta, "status": body}
 
 

@@ -13,7 +13,7 @@ from tests.integration.support.operator_harness import NAME, town
 from tests.operator.fake import admin_api
 from tests.operator.fake.admin_api import FakeMembers
 from tests.operator.fake.api_server import token_of
-from tests.operator.fake.cluster import Sim
+from tests.operator.fake.cluster import OpenSim, Sim
 
 from oarlock.wire.admin_models import (
     BootstrapRequest,
@@ -75,7 +75,7 @@ async def refusals(sim: Sim, members: MemberClient) -> dict[str, tuple[str, int]
 
 async def refusals_of_the_model(monkeypatch: pytest.MonkeyPatch) -> dict[str, tuple[str, int]]:
     """What the operator's scenarios are told with: one that takes more would hide bugs from them."""
-    model = Sim(3)
+    model = OpenSim(3)
     await model.run(30)
     model.empty_disk(1)
     model.settle()

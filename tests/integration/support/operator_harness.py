@@ -21,7 +21,7 @@ from typing import Any
 import httpx
 import pytest
 from tests.operator.fake import api_server
-from tests.operator.fake.cluster import NAME, NAMESPACE, Sim
+from tests.operator.fake.cluster import NAME, NAMESPACE, OpenSim
 from tests.support.process_cluster import MemberProcess
 
 from oarlock.wire.admin_models import StatusResponse
@@ -49,7 +49,7 @@ def free_network() -> str:
             return network
 
 
-class Town(Sim):
+class Town(OpenSim):
     """`reconciler` is the operator; `members` asks as it does."""
 
     def __init__(self, root: pathlib.Path, http: httpx.AsyncClient, replicas: int) -> None:

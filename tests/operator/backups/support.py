@@ -7,7 +7,7 @@ from datetime import timedelta
 from typing import Any
 
 from tests.operator.fake.backups import BackupSim, Crash
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim, Sim
 
 from oarlock_operator import names
 from oarlock_operator.api.backup import ScheduleSpec
@@ -68,7 +68,7 @@ def has_complete_backup(sim: BackupSim) -> bool:
 
 
 async def ending(**spec: Any) -> Sim:
-    sim = Sim(3, spec={**ASKED, **spec})
+    sim = OpenSim(3, spec={**ASKED, **spec})
     await sim.run(40)
     cluster = sim.objects[(names.KIND, NAME)]
     cluster["metadata"] |= {"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": [names.FINAL_FINALIZER]}

@@ -19,7 +19,7 @@ from tests.operator.backups.support import (
     settled,
 )
 from tests.operator.fake.backups import BackupSim
-from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
+from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, OpenSim
 from tests.operator.planner.support import condition_of, healthy, ids
 
 from oarlock_operator import names
@@ -242,7 +242,7 @@ async def test_terminating_cluster_without_a_pending_final_backup_causes_no_writ
 async def test_claims_have_no_owner_before_the_last_backup() -> None:
     """Kubernetes would delete them with `--cascade=foreground`."""
     retention = {"whenDeleted": "Delete", "whenScaled": "Retain"}
-    sim = Sim(1, spec={"storage": {"size": "1Gi", "retention": retention}})
+    sim = OpenSim(1, spec={"storage": {"size": "1Gi", "retention": retention}})
     await sim.run(30)
     claim = ("PersistentVolumeClaim", names.claim(NAME, 0))
     assert sim.objects[claim]["metadata"]["ownerReferences"]
@@ -274,7 +274,7 @@ class Both(FakeKube):
 async def test_cluster_and_backup_reconcilers_complete_a_deletion_together() -> None:
     """It is mended, backed up, and goes with its volumes, whatever the one does while the other looks."""
     retention = {"whenDeleted": "Delete", "whenScaled": "Retain"}
-    sim = Sim(3, spec={**ASKED, "storage": {"size": "1Gi", "retention": retention}})
+    sim = OpenSim(3, spec={**ASKED, "storage": {"size": "1Gi", "retention": retention}})
     operator, cluster = sim.reconciler(), (names.KIND, NAME)
 
     async def ask(ip: str) -> None:

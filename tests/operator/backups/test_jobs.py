@@ -29,7 +29,7 @@ from tests.operator.backups.support import (
     with_backup,
 )
 from tests.operator.fake.backups import BackupSim
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim
 from tests.operator.planner.support import condition_of
 
 from oarlock_operator import names
@@ -167,7 +167,7 @@ async def test_rejected_restore_pod_is_reported_until_it_runs() -> None:
 
 @pytest.mark.parametrize("field", ["restore", "finalBackup"])
 async def test_a_stalled_job_shows_in_the_conditions_of_the_cluster(field: str) -> None:
-    sim = await ending() if field == "finalBackup" else Sim(1, spec={"bootstrap": {"restore": DESTINATION}})
+    sim = await ending() if field == "finalBackup" else OpenSim(1, spec={"bootstrap": {"restore": DESTINATION}})
     await sim.run(15)
     sim.objects[names.KIND, NAME]["status"][field] = {"reason": "JobStalled", "message": QUOTA}
     await sim.run(2)

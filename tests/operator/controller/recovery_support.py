@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim, Sim
 
 from oarlock_operator import names
 from oarlock_operator.controller.reconcile import Reconciler
@@ -37,5 +37,5 @@ def voters(sim: Sim) -> list[int]:
 
 
 async def running(replicas: int = 3) -> tuple[Sim, Reconciler]:
-    sim = Sim(replicas)
+    sim = OpenSim(replicas)
     return sim, await sim.run()

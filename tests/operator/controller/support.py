@@ -6,7 +6,7 @@ import base64
 from typing import Any
 
 from tests.operator.fake import tls as simtls
-from tests.operator.fake.cluster import NAME, NAMESPACE, Sim
+from tests.operator.fake.cluster import NAME, NAMESPACE, OpenSim, Sim
 
 from oarlock.tls import certificate_infos
 from oarlock.tls.ca import KeyPair, issue, new_ca
@@ -65,7 +65,7 @@ def disruptions(sim: Sim) -> list[str]:
 
 
 async def running(size: int, image: str = "a:1") -> tuple[Sim, Reconciler]:
-    sim = Sim(size, spec={"image": image})
+    sim = OpenSim(size, spec={"image": image})
     reconciler = await sim.run(30)
     sim.writes.clear()
     sim.calls.clear()
@@ -75,7 +75,7 @@ async def running(size: int, image: str = "a:1") -> tuple[Sim, Reconciler]:
 ADMIN = ("Secret", names.client_admin(NAME))
 
 
-class AuthSim(Sim):
+class AuthSim(OpenSim):
     """A cluster with authentication. `refuses` maps (verb, kind, name) to the status that rejects that request."""
 
     def __init__(self, replicas: int = 3, **auth: Any):

@@ -7,7 +7,7 @@ import base64
 import pytest
 from tests.operator import oracles
 from tests.operator.fake.api_server import token_of
-from tests.operator.fake.cluster import NAME, InvariantViolation, Sim
+from tests.operator.fake.cluster import NAME, InvariantViolation, OpenSim, Sim
 
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, Status
@@ -28,7 +28,7 @@ def prune(sim: Sim, *keys: tuple[str, str]) -> None:
 
 
 async def test_deleted_secret_is_restored_with_the_same_token() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run()
     token = token_of(sim)
     assert "labels" not in sim.objects[COPY]["metadata"], "what prunes the first by its labels must not find the copy"
@@ -41,7 +41,7 @@ async def test_deleted_secret_is_restored_with_the_same_token() -> None:
 
 
 async def test_loss_of_both_secrets_is_reported_until_a_user_restores_the_token() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run()
     token = token_of(sim)
     prune(sim, ADMIN, COPY)
@@ -62,7 +62,7 @@ async def test_loss_of_both_secrets_is_reported_until_a_user_restores_the_token(
 
 async def test_a_token_is_replaced_step_by_step_and_once_for_each_request() -> None:
     """That members never refuse each other meanwhile is watched by an oracle (N20), after each side effect."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run()
     before, seen = token_of(sim), []
 
@@ -87,7 +87,7 @@ async def test_a_token_is_replaced_step_by_step_and_once_for_each_request() -> N
 
 async def test_oracle_detects_members_that_reject_each_others_token() -> None:
     """The oracle of the test above fires."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run()
     oracles.check_state(sim)
     sim.tokens[next(iter(sim.tokens))] = ("another",)
@@ -96,7 +96,7 @@ async def test_oracle_detects_members_that_reject_each_others_token() -> None:
 
 
 async def test_recreated_cluster_gets_a_new_token() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run()
     before = token_of(sim)
     sim.delete_cluster()

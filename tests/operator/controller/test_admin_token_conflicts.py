@@ -9,7 +9,7 @@ import pytest
 from tests.operator import oracles
 from tests.operator.fake import controllers, raft
 from tests.operator.fake.api_server import token_of
-from tests.operator.fake.cluster import NAME, InvariantViolation, Sim
+from tests.operator.fake.cluster import NAME, InvariantViolation, OpenSim, Sim
 from tests.operator.fuzzer import quiet_logs
 
 from oarlock_operator import names
@@ -42,7 +42,7 @@ def refuse_the_copy(sim: Sim) -> None:
 
 
 async def test_rejected_secret_copy_does_not_block_bootstrap() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     refuse_the_copy(sim)
     await sim.run(60)
     assert sim.group() is not None, condition_text(sim)
@@ -50,7 +50,7 @@ async def test_rejected_secret_copy_does_not_block_bootstrap() -> None:
 
 async def test_rejected_secret_copy_does_not_block_the_replacement_of_a_lost_disk() -> None:
     """The operator was upgraded: a running cluster has no copy yet."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run()
     del sim.objects[COPY]
     sim.managed.pop((*COPY, names.MANAGER), None)
@@ -63,7 +63,7 @@ async def test_rejected_secret_copy_does_not_block_the_replacement_of_a_lost_dis
 
 async def test_foreign_secret_with_the_name_of_the_copy_is_left_unchanged() -> None:
     """A running cluster; the operator is upgraded, and `demo-admin-copy` has been somebody's for a year."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run()
     del sim.objects[COPY]
     sim.managed.pop((*COPY, names.MANAGER), None)
@@ -79,7 +79,7 @@ async def test_foreign_secret_with_the_name_of_the_copy_is_left_unchanged() -> N
 
 async def test_a_restored_secret_does_not_replace_the_token_again() -> None:
     """A tool prunes the Secret with each sync: each time the token is replaced anew, for one old request."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run()
     sim.annotate(names.ROTATE_ANNOTATION, "2026-12")
     await sim.run(20, reconciler)
@@ -92,7 +92,7 @@ async def test_a_restored_secret_does_not_replace_the_token_again() -> None:
 
 async def test_previous_token_is_removed_from_a_secret_that_another_tool_restored() -> None:
     """A backup of the Secret, taken while the token was replaced, is restored by a person or by Velero."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run()
     now = base64.b64encode(token_of(sim).encode()).decode()
     old = base64.b64encode(b"an-old-token").decode()
@@ -108,7 +108,7 @@ async def test_previous_token_is_removed_from_a_secret_that_another_tool_restore
 
 async def test_secret_without_a_usable_token_is_restored_or_reported() -> None:
     """Somebody saved two words in it. Members that run go on; each one that restarts ends at its start."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run()
     sim.objects[ADMIN]["data"]["token"] = base64.b64encode(b"two words").decode()
     sim.touch(sim.objects[ADMIN])
@@ -119,7 +119,7 @@ async def test_secret_without_a_usable_token_is_restored_or_reported() -> None:
 
 async def test_foreign_secret_keeps_its_data_and_gets_no_owner(monkeypatch: pytest.MonkeyPatch) -> None:
     """The same without the oracle: what becomes of it."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run()
     del sim.objects[COPY]
     sim.managed.pop((*COPY, names.MANAGER), None)
@@ -153,7 +153,7 @@ async def test_copy_keeps_the_working_token_when_the_admin_secret_is_overwritten
 ) -> None:
     """An older operator (a tool had deleted the Secret), or a person: the copy has the token that the members know."""
     read_once(monkeypatch)
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run()
     right = token_of(sim)
     sim.objects[ADMIN]["data"]["token"] = base64.b64encode(b"another").decode()
@@ -168,7 +168,7 @@ async def test_copy_keeps_the_working_token_when_the_admin_secret_is_overwritten
 
 
 async def test_snapshots_continue_while_a_token_rotation_waits_for_a_down_member() -> None:
-    sim = Sim(3, spec={"snapshots": {"intervalSeconds": 30}})
+    sim = OpenSim(3, spec={"snapshots": {"intervalSeconds": 30}})
     reconciler = await sim.run()
     sim.down.add("demo-2")
     sim.annotate(names.ROTATE_ANNOTATION, "1")
@@ -187,7 +187,7 @@ async def test_snapshots_continue_while_a_token_rotation_waits_for_a_down_member
 @pytest.mark.parametrize("step", [1, 2])
 async def test_token_rotation_that_another_tool_reverts_still_replaces_the_token(step: int) -> None:
     """What owns the Secret (GitOps, External Secrets) writes its own `token` again, once, in the middle."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run()
     leaked, steps = sim.objects[ADMIN]["data"]["token"], 0
 

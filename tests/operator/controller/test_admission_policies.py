@@ -13,7 +13,7 @@ from tests.operator.controller.support import (
     running,
     status,
 )
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim, Sim
 from tests.operator.fake.controllers import MIRROR
 from tests.operator.fake.policies import CLAIM, add_item, complete_cluster, override, reject, rewrite_pods
 
@@ -87,7 +87,7 @@ async def test_rejected_certificate_blocks_no_repair_of_a_plaintext_cluster() ->
     ],
 )
 async def test_new_cluster_waits_only_for_its_prerequisites(kind: str, name: str, started: int, voters: int) -> None:
-    sim = Sim(3, spec={"tls": {}})
+    sim = OpenSim(3, spec={"tls": {}})
     sim.policies.append(reject(kind, name))
     await sim.run(20)
     assert (len(pods(sim)), count_working_voters(sim)) == (started, voters)
@@ -96,7 +96,7 @@ async def test_new_cluster_waits_only_for_its_prerequisites(kind: str, name: str
 
 @pytest.mark.parametrize(("ordinal", "voters"), [(0, 0), (1, 1)])
 async def test_no_member_stores_data_before_its_pvc_is_annotated(ordinal: int, voters: int) -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     operator = await sim.run(1)
     sim.policies.append(reject(CLAIM, names.claim(NAME, ordinal)))
     await sim.run(20, operator)
@@ -213,7 +213,7 @@ async def test_mutated_objects_are_reported_and_cause_no_writes() -> None:
     ],
 )
 async def test_overridden_field_counts_as_a_failed_write(kind: str, spec: Manifest, voters: int) -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     sim.policies.append(override(kind, **spec))
     await sim.run(18)
     assert (count_working_voters(sim), progressing(sim)) == (voters, ("False", "ReconcileError"))
@@ -222,7 +222,7 @@ async def test_overridden_field_counts_as_a_failed_write(kind: str, spec: Manife
 
 @pytest.mark.parametrize("kind", ["StatefulSet", "Pod"])
 async def test_update_restarts_each_member_once_and_a_rollback_only_the_first(kind: str) -> None:
-    sim = Sim(3, spec={"image": "a:1"})
+    sim = OpenSim(3, spec={"image": "a:1"})
     sim.policies.append(rewrite_pods(kind))
     operator = await sim.run(18)
     sim.edit(image="a:2")
@@ -264,7 +264,7 @@ async def test_rollback_to_a_template_from_before_the_policy_spares_the_other_me
 
 
 async def test_manual_edit_is_not_mistaken_for_a_mutation() -> None:
-    sim = Sim(3, spec={"image": "a:1"})
+    sim = OpenSim(3, spec={"image": "a:1"})
     sim.policies.append(rewrite_pods("StatefulSet"))
     operator = await sim.run(18)
     edit_template(sim)["spec"]["containers"][0]["image"] = f"{MIRROR}edited:1"
@@ -275,7 +275,7 @@ async def test_manual_edit_is_not_mistaken_for_a_mutation() -> None:
 
 @pytest.mark.parametrize("kind", ["StatefulSet", "Pod"])
 async def test_rewritten_image_of_the_former_repository_is_kept(kind: str) -> None:
-    sim = Sim(1)
+    sim = OpenSim(1)
     sim.policies.append(rewrite_pods(kind))
     await (await sim.run(12, sim.reconciler(image="oarlock/node:0.7.0"))).close()
     sim.edit(storage={"size": "2Gi"})  # The StatefulSet is re-created.

@@ -15,7 +15,7 @@ import pytest
 from tests.operator import oracles
 from tests.operator.controller.support import DAY, HOSTS, authority, condition_text, give, pods, shown
 from tests.operator.fake import tls as simtls
-from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, FakeKube, InvariantViolation, Sim
+from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, FakeKube, InvariantViolation, OpenSim, Sim
 from tests.operator.fuzzer import quiet_logs
 
 from oarlock.tls import certificate_infos
@@ -54,7 +54,7 @@ def believed(sim: Sim) -> list[str]:
 
 
 async def test_new_cluster_uses_tls_from_the_start() -> None:
-    sim = Sim(3, spec={"tls": {}})
+    sim = OpenSim(3, spec={"tls": {}})
     await sim.run(40)
     assert (stages(sim), urls(sim), tls(sim).mode) == ({"Required"}, {"https"}, "Required")
     sim.scale(5)
@@ -65,7 +65,7 @@ async def test_new_cluster_uses_tls_from_the_start() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("mode", ["Permissive", "Required"])
 async def test_running_cluster_switches_to_tls_and_back(mode: str) -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run(40)
     sim.edit(tls={"mode": mode})
     await sim.run(150)
@@ -79,7 +79,7 @@ async def test_running_cluster_switches_to_tls_and_back(mode: str) -> None:
 
 
 async def test_an_operator_that_dies_after_each_effect_finishes_the_change() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run(40)
     sim.edit(tls={})
     deaths = 0
@@ -95,7 +95,7 @@ async def test_an_operator_that_dies_after_each_effect_finishes_the_change() -> 
 
 
 async def test_a_certificate_is_renewed_without_a_restart() -> None:
-    sim = Sim(3, spec={"tls": {"alternativeNames": ["db.example.com", "FD00::1"]}})
+    sim = OpenSim(3, spec={"tls": {"alternativeNames": ["db.example.com", "FD00::1"]}})
     reconciler = await sim.run(40)
     there, before, signer = pods(sim), shown(sim), tls(sim).authority
     sim.now += 61 * DAY
@@ -110,7 +110,7 @@ async def test_a_certificate_is_renewed_without_a_restart() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("is_notified", [True, False], ids=["by word", "after a day"])
 async def test_new_ca_is_trusted_before_it_signs(is_notified: bool) -> None:
-    sim = Sim(3, spec={"tls": {}})
+    sim = OpenSim(3, spec={"tls": {}})
     reconciler = await sim.run(40)
     there, certificate, old = pods(sim), shown(sim), tls(sim).authority
     sim.old_files = {f"{NAME}-2"}
@@ -140,7 +140,7 @@ async def test_new_ca_is_trusted_before_it_signs(is_notified: bool) -> None:
 
 @pytest.mark.long
 async def test_new_ca_does_not_sign_immediately_after_a_rotation_request() -> None:
-    sim = Sim(3, spec={"tls": {}})
+    sim = OpenSim(3, spec={"tls": {}})
     reconciler = await sim.run(40)
     old = tls(sim).authority
     sim.annotate(names.ROTATE_CA_ANNOTATION, "2026-12")
@@ -151,7 +151,7 @@ async def test_new_ca_does_not_sign_immediately_after_a_rotation_request() -> No
 
 @pytest.mark.long
 async def test_ca_is_replaced_a_year_before_it_expires() -> None:
-    sim = Sim(1, spec={"tls": {}})
+    sim = OpenSim(1, spec={"tls": {}})
     reconciler = await sim.run(40)
     old = tls(sim).authority
     for _ in range(12):
@@ -168,7 +168,7 @@ async def test_ca_is_replaced_a_year_before_it_expires() -> None:
 @pytest.mark.long
 async def test_cert_manager_certificate_is_validated_and_follows_a_ca_change() -> None:
     """It replaces the authority and the certificate together: members see the one before the other."""
-    sim = Sim(3, spec={"tls": {"secretName": "mine"}})
+    sim = OpenSim(3, spec={"tls": {"secretName": "mine"}})
     reconciler = await sim.run(20)
     assert sim.group() is None
     assert "CertificateMissing: Secret mine (spec.tls.secretName) does not exist yet" in condition_text(sim, "Degraded")
@@ -193,7 +193,7 @@ async def test_cert_manager_certificate_is_validated_and_follows_a_ca_change() -
 
 
 async def test_running_cluster_reports_a_missing_certificate_secret() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run(40)
     sim.edit(tls={"secretName": "nope"})
     await sim.run(10, reconciler)
@@ -204,7 +204,7 @@ async def test_running_cluster_reports_a_missing_certificate_secret() -> None:
 
 
 async def test_deleted_tls_objects_are_recreated() -> None:
-    sim = Sim(3, spec={"tls": {}})
+    sim = OpenSim(3, spec={"tls": {}})
     reconciler = await sim.run(40)
     for kind, name in (
         ("ConfigMap", names.ca_config_map(NAME)),
@@ -222,7 +222,7 @@ async def test_deleted_tls_objects_are_recreated() -> None:
 @pytest.mark.parametrize("naming", [names.certificate_secret, names.ca_secret])
 @pytest.mark.parametrize("spoilt", ["tls.crt", "tls.key", "ca.crt", "annotations"])
 async def test_corrupted_tls_secrets_are_regenerated(naming: Callable[[str], str], spoilt: str) -> None:
-    sim = Sim(3, spec={"tls": {}})
+    sim = OpenSim(3, spec={"tls": {}})
     reconciler = await sim.run(30)
     there, live = pods(sim), sim.objects[("Secret", naming(NAME))]
     live["data"] |= {spoilt: base64.b64encode(b"x").decode()} if spoilt != "annotations" else {}
@@ -251,7 +251,7 @@ async def test_foreign_objects_with_the_names_of_tls_objects_are_left_unchanged(
     kind: str, naming: Callable[[str], str]
 ) -> None:
     """Someone's `demo-certificate` may be cert-manager's, and `demo-ca` may be another application's."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run(30)
     owner = {"apiVersion": "cert-manager.io/v1", "kind": "Certificate", "name": "other", "uid": "another"}
     meta = {"name": naming(NAME), "namespace": "default", "ownerReferences": [owner]}
@@ -266,7 +266,7 @@ async def test_foreign_objects_with_the_names_of_tls_objects_are_left_unchanged(
 
 async def test_keys_that_were_orphaned_get_an_owner_again() -> None:
     spec = {"tls": {}, "storage": {"size": "1Gi", "retention": {"whenDeleted": "Delete", "whenScaled": "Retain"}}}
-    sim = Sim(3, spec=spec)
+    sim = OpenSim(3, spec=spec)
     await sim.run(30)
     sim.delete_cluster(orphan=True)
     sim.make_cluster(3, spec)
@@ -283,7 +283,7 @@ async def test_members_with_stored_https_urls_recover_without_spec_tls(
 ) -> None:
     """Their disks hold https URLs: pods that speak plain HTTP do not reach each other, and need a certificate."""
     monkeypatch.setattr(oracles, "_check_connectivity", lambda *_: None)  # at first they do not
-    sim = Sim(3, spec={"tls": {}})
+    sim = OpenSim(3, spec={"tls": {}})
     reconciler = await sim.run(30)
     if lost == "RaftCluster":
         sim.delete_cluster()
@@ -299,7 +299,7 @@ async def test_members_with_stored_https_urls_recover_without_spec_tls(
 
 
 async def test_provided_certificate_that_would_disconnect_members_is_rejected() -> None:
-    sim = Sim(3, spec={"tls": {"secretName": "mine"}})
+    sim = OpenSim(3, spec={"tls": {"secretName": "mine"}})
     mine = authority(sim)
     first = give(sim, mine, HOSTS)
     reconciler = await sim.run(40)
@@ -314,7 +314,7 @@ async def test_provided_certificate_that_would_disconnect_members_is_rejected() 
 
 async def test_provided_ca_bundle_may_contain_an_expired_ca() -> None:
     """No member says that it believes that one."""
-    sim = Sim(3, spec={"tls": {"secretName": "mine"}})
+    sim = OpenSim(3, spec={"tls": {"secretName": "mine"}})
     give(sim, authority(sim), HOSTS)
     reconciler = await sim.run(40)
     expired, new = new_ca("old", sim.wall() - timedelta(days=9), 8), authority(sim)
@@ -325,7 +325,7 @@ async def test_provided_ca_bundle_may_contain_an_expired_ca() -> None:
 
 async def test_ca_that_was_dropped_from_the_bundle_does_not_sign_again() -> None:
     """Applications had their day to believe it long ago, and have read the ConfigMap since."""
-    sim = Sim(3, spec={"tls": {}})
+    sim = OpenSim(3, spec={"tls": {}})
     reconciler = await sim.run(40)
     old, there = tls(sim).authority, pods(sim)
     given = give(sim, authority(sim), HOSTS, days=900)
@@ -350,7 +350,7 @@ async def test_ca_that_was_dropped_from_the_bundle_does_not_sign_again() -> None
 @pytest.mark.long
 async def test_rollback_keeps_tls_once_the_peer_urls_are_https() -> None:
     """They became https, then nobody led, and a bad image came: the last good template spoke plain HTTP."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run(30)
     sim.edit(tls={})
     while urls(sim) != {"https"}:
@@ -369,7 +369,7 @@ async def test_rollback_keeps_tls_once_the_peer_urls_are_https() -> None:
 
 
 async def test_ca_of_the_current_certificate_stays_trusted_despite_a_stale_annotation() -> None:
-    sim = Sim(3, spec={"tls": {}})
+    sim = OpenSim(3, spec={"tls": {}})
     reconciler = await sim.run(30)
     live = sim.objects[("Secret", names.certificate_secret(NAME))]
     live["metadata"]["annotations"][OLD_UNTIL] = sim.wall().isoformat()
@@ -384,7 +384,7 @@ async def test_ca_of_the_current_certificate_stays_trusted_despite_a_stale_annot
 
 async def test_private_key_is_absent_from_the_repr_of_observed_state_and_steps() -> None:
     """It would stand in a log, as soon as somebody writes such a value there."""
-    sim = Sim(1, spec={"tls": {"secretName": "mine"}})
+    sim = OpenSim(1, spec={"tls": {"secretName": "mine"}})
     give(sim, authority(sim), HOSTS)
     world = await observe.read_objects(
         FakeKube(sim), NAMESPACE, NAME, sim.objects[(names.KIND, NAME)]["metadata"]["uid"]
@@ -398,7 +398,7 @@ async def test_private_key_is_absent_from_the_repr_of_observed_state_and_steps()
 
 
 async def test_cluster_without_tls_gets_no_tls_objects_or_settings() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run(40)
     assert not any("certificate" in str(key) or "-ca" in str(key) for key in sim.objects)
     template = sim.objects[("StatefulSet", NAME)]["spec"]["template"]
@@ -408,7 +408,7 @@ async def test_cluster_without_tls_gets_no_tls_objects_or_settings() -> None:
 
 async def test_oracle_detects_a_tls_only_member_with_an_http_url() -> None:
     """N23 can fail: a member that speaks TLS alone, at an address of plain HTTP."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run(40)
     sim.edit(tls={"mode": "Permissive"})
     await sim.run(150, reconciler)

@@ -6,7 +6,7 @@ import base64
 
 import pytest
 from tests.operator.controller.support import condition_text, pods
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim, Sim
 from tests.operator.fake.tls import has_client_ca
 from tests.operator.fuzzer import quiet_logs
 
@@ -33,7 +33,7 @@ def enforcing(sim: Sim) -> list[bool]:
 
 @pytest.mark.long
 async def test_client_ca_is_rolled_out_and_then_replaced_without_a_restart() -> None:
-    sim = Sim(3, spec={"tls": {}})
+    sim = OpenSim(3, spec={"tls": {}})
     reconciler = await sim.run(40)
     publish(sim, kind="Secret", key="bundle.pem")
     sim.edit(tls={"clientCA": {"secretName": "clients", "key": "bundle.pem"}})
@@ -54,7 +54,7 @@ async def test_client_ca_is_rolled_out_and_then_replaced_without_a_restart() -> 
 
 @pytest.mark.long
 async def test_unusable_client_ca_is_reported_and_restarts_no_member() -> None:
-    sim = Sim(3, spec={"tls": {}})
+    sim = OpenSim(3, spec={"tls": {}})
     reconciler = await sim.run(40)
     before, members_ca = pods(sim), sim.objects[("ConfigMap", names.ca_config_map(NAME))]["data"]["ca.crt"]
     sim.edit(tls=TLS)

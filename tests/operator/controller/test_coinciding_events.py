@@ -14,7 +14,7 @@ from contextlib import suppress
 
 import pytest
 from tests.operator import oracles
-from tests.operator.fake.cluster import NAME, Crash, Sim
+from tests.operator.fake.cluster import NAME, Crash, OpenSim, Sim
 from tests.operator.fake.controllers import ready
 from tests.operator.fake.faults import READS
 from tests.operator.status.support import outcome
@@ -25,7 +25,7 @@ from oarlock_operator.k8s.client import KubeError
 FAULT_RECONCILES = 6
 
 
-class Disturbed(Sim):
+class Disturbed(OpenSim):
     """Awaits `event` before the operator's write with the number `position`."""
 
     event, position, count = None, -1, 0

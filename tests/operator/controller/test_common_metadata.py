@@ -8,7 +8,7 @@ import pytest
 from tests.operator.backups import support as backups
 from tests.operator.controller.support import assert_quiet, condition_text, count_working_voters, disruptions, running
 from tests.operator.fake.backups import BackupSim
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim, Sim
 from tests.operator.fake.controllers import MIRROR
 from tests.operator.fake.policies import CLAIM, complete_cluster, override, require_label, rewrite_pods
 
@@ -75,7 +75,7 @@ async def test_existing_objects_follow_the_spec_and_keep_their_volumes() -> None
 
 
 async def test_labels_keep_a_volume_whose_class_a_policy_has_changed() -> None:
-    sim = Sim(1, spec={"storage": {"size": "1Gi", "storageClassName": "fast"}})
+    sim = OpenSim(1, spec={"storage": {"size": "1Gi", "storageClassName": "fast"}})
     sim.policies.append(override(CLAIM, storageClassName="slow"))
     operator = await sim.run(12)
     volumes = claims(sim)
@@ -86,7 +86,7 @@ async def test_labels_keep_a_volume_whose_class_a_policy_has_changed() -> None:
 
 @pytest.mark.parametrize("is_new", [True, False])
 async def test_labels_release_a_cluster_that_waits_for_a_rejected_pvc(is_new: bool) -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     operator = await sim.run(0 if is_new else 18)
     sim.policies.append(require_label(CLAIM))
     sim.delete_claim(2)
@@ -101,7 +101,7 @@ async def test_labels_release_a_cluster_that_waits_for_a_rejected_pvc(is_new: bo
 
 
 async def test_rejected_lease_is_reported_until_the_spec_has_the_label() -> None:
-    sim = Sim(1)
+    sim = OpenSim(1)
     sim.policies.append(require_label())
     operator = sim.reconciler()
     for _ in range(2):

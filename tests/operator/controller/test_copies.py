@@ -9,7 +9,7 @@ import pytest
 from tests.operator.controller.recovery_support import ask, bootstrap_record, frozen, recovery_status, running, voters
 from tests.operator.fake import tls, velero
 from tests.operator.fake.api_server import token_of
-from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, Sim
+from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, OpenSim, Sim
 from tests.operator.fake.velero import DATA, EVERYTHING, as_written_by_the_last_release, original, restore
 from tests.operator.planner.support import condition_of
 
@@ -137,7 +137,7 @@ async def test_operator_crash_does_not_leave_a_copy_with_the_original_credential
 
 @pytest.mark.parametrize("kinds", [DATA, EVERYTHING], ids=["data", "with-pods"])
 async def test_restored_volumes_are_recovered_from_the_newest_one(kinds: tuple[str, ...]) -> None:
-    before = Sim(3, spec={"tls": {}})
+    before = OpenSim(3, spec={"tls": {}})
     await before.run(40)
     sim = restore(before, kinds)
     operator = await sim.run(15)
@@ -206,7 +206,7 @@ async def test_a_duplicate_member_degrades_the_cluster() -> None:
 
 
 async def test_the_ca_lives_as_long_as_the_volumes() -> None:
-    sim = Sim(3, spec={"tls": {}, "storage": DELETE})
+    sim = OpenSim(3, spec={"tls": {}, "storage": DELETE})
     operator = await sim.run(40)
     first = ca(sim)
     sim.edit(storage={"size": "1Gi", "retention": {"whenDeleted": "Retain", "whenScaled": "Retain"}})
@@ -221,7 +221,7 @@ async def test_the_ca_lives_as_long_as_the_volumes() -> None:
 
 
 async def test_an_upgraded_operator_records_the_origin_and_replaces_nothing() -> None:
-    sim = Sim(3, spec={"tls": {}})
+    sim = OpenSim(3, spec={"tls": {}})
     await sim.run(40)
     as_written_by_the_last_release(sim)
     before = token_of(sim), ca(sim), {one["metadata"]["uid"] for one, _ in sim.running()}
@@ -235,7 +235,7 @@ async def test_a_copied_volume_in_a_healthy_cluster_is_replaced(monkeypatch: pyt
     monkeypatch.setattr("tests.operator.oracles.check_state", lambda _: None)  # It permits only one cluster id.
     monkeypatch.setattr("tests.operator.oracles.check_reset_after_recovery", lambda *_: None)
     prod = await original(monkeypatch)
-    sim = Sim(3, seed=1)
+    sim = OpenSim(3, seed=1)
     operator = await sim.run()
     claim = sim.objects[("PersistentVolumeClaim", names.claim(NAME, 2))]["metadata"]["uid"]
     sim.disks[claim] = replace(next(iter(prod.disks.values())), copied_from=f"prod/{NAME}")

@@ -19,7 +19,7 @@ from tests.operator.controller.support import (
     pods,
     status,
 )
-from tests.operator.fake.cluster import NAMESPACE, Sim
+from tests.operator.fake.cluster import NAMESPACE, OpenSim, Sim
 from tests.operator.fake.controllers import copied
 from tests.operator.fake.tls import trusts
 
@@ -182,7 +182,7 @@ async def test_deleted_secret_of_a_user_is_reported() -> None:
 
 
 async def test_switch_from_another_issuer_is_not_a_loss() -> None:
-    sim = Sim(1, spec={"tls": {"secretName": "mine"}})
+    sim = OpenSim(1, spec={"tls": {"secretName": "mine"}})
     give(sim, authority(sim), HOSTS)
     await sim.run(12)
     sim.edit(tls={})

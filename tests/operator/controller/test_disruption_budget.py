@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.operator.controller.support import condition_text, disruptions, running, status
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim
 from tests.operator.fake.controllers import ready
 
 from oarlock_operator.k8s.client import KubeError
@@ -134,7 +134,7 @@ async def test_voter_regains_its_node_only_from_a_pod_that_never_had_data(has_da
 
 @pytest.mark.parametrize(("network_disks", "deletions"), [(False, 0), (True, 1)])
 async def test_voter_that_finds_no_node_for_another_reason_causes_no_loop(network_disks, deletions):
-    sim = Sim(2)
+    sim = OpenSim(2)
     sim.network_disks = network_disks
     operator = await sim.run(20)
     sim.cut_off.add(f"{NAME}-1")

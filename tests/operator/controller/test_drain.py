@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim, Sim
 from tests.operator.planner.support import condition_of
 
 from oarlock.wire.admin_models import Drain
@@ -35,7 +35,7 @@ async def run_until(sim: Sim, operator: Reconciler, condition: Callable[[], obje
 
 
 async def healthy(replicas: int) -> tuple[Sim, Reconciler]:
-    sim = Sim(replicas, nodes=6)
+    sim = OpenSim(replicas, nodes=6)
     operator = await sim.run(25)
     assert condition_of(sim, "Progressing").reason == "Idle"
     sim.calls.clear()

@@ -6,7 +6,7 @@ import pytest
 from tests.operator.builders import NOW, configuration, member_status, world
 from tests.operator.controller.support import condition_text, disruptions, progressing, running, status
 from tests.operator.fake.api_server import token_of
-from tests.operator.fake.cluster import InvariantViolation, Sim
+from tests.operator.fake.cluster import InvariantViolation, OpenSim
 from tests.operator.lasting_faults import FAULTS, come_to_rest, heal, skip_time, use_class
 from tests.operator.oracles import check_permitted_evictions
 from tests.operator.wait_oracles import check_waits
@@ -29,7 +29,7 @@ async def rest(sim, operator):
 
 
 async def sick(size, fault, pod="demo-1"):
-    sim = Sim(size, nodes=size + 2, spec={"image": "a:1"})
+    sim = OpenSim(size, nodes=size + 2, spec={"image": "a:1"})
     operator = await sim.run(20)
     FAULTS[fault](sim, pod)
     await rest(sim, operator)
@@ -179,7 +179,7 @@ async def test_budget_protects_a_released_voter_again_when_the_leader_is_lost():
 
 
 async def test_second_replacement_waits_for_the_first():
-    sim = Sim(5, nodes=5)
+    sim = OpenSim(5, nodes=5)
     operator = await sim.run(20)
     sim.one_pod_per_node = True
     sim.objects["Node", sim.node_of(1)]["spec"]["unschedulable"] = True

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from tests.operator.builders import configuration, node_id, volume, world
-from tests.operator.fake.cluster import NAME, Crash, Sim
+from tests.operator.fake.cluster import NAME, Crash, OpenSim, Sim
 from tests.operator.planner.support import condition_of, healthy, ids
 
 from oarlock_operator import names
@@ -32,7 +32,7 @@ def claims(sim: Sim) -> dict[str, str]:
 
 
 async def asleep(replicas: int = 3, **spec: Any) -> Sim:
-    sim = Sim(replicas, spec={"image": OLD, **spec})
+    sim = OpenSim(replicas, spec={"image": OLD, **spec})
     await sim.run(40)
     before = ids(sim), claims(sim)
     sim.edit(hibernated=True)
@@ -141,7 +141,7 @@ async def test_broken_image_can_be_corrected_during_hibernation() -> None:
 @pytest.mark.parametrize("after", [1, 3, 5, 8])
 async def test_scale_out_completes_after_an_operator_crash_and_hibernation(after: int) -> None:
     """After each side effect of going from three to five."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run(40)
     sim.edit(replicas=5)
     sim.fail_after = after
@@ -161,7 +161,7 @@ async def test_scale_out_completes_after_an_operator_crash_and_hibernation(after
 
 
 async def test_member_whose_node_is_lost_during_hibernation_is_replaced_on_resume() -> None:
-    sim = Sim(3, nodes=4)
+    sim = OpenSim(3, nodes=4)
     await sim.run(40)
     node, before = sim.node_of(2), ids(sim)
     assert node is not None
@@ -179,7 +179,7 @@ async def test_member_whose_node_is_lost_during_hibernation_is_replaced_on_resum
 
 async def test_hibernation_waits_until_terminating_pvcs_are_replaced() -> None:
     """`kubectl delete pvc --all`, and then hibernation: the data would be gone with the last pod."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run(40)
     for ordinal in range(3):
         sim.delete_claim(ordinal)
@@ -192,7 +192,7 @@ async def test_hibernation_waits_until_terminating_pvcs_are_replaced() -> None:
 
 
 async def test_cluster_created_in_hibernation_is_bootstrapped_when_it_resumes() -> None:
-    sim = Sim(3, spec={"hibernated": True})
+    sim = OpenSim(3, spec={"hibernated": True})
     await sim.run(10)
     assert pods(sim) == []
     assert condition_of(sim, "Progressing").reason == "Hibernated"

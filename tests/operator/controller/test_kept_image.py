@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.operator.controller.support import condition_text, pods
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim, Sim
 
 from oarlock import __version__
 from oarlock_operator import names
@@ -23,7 +23,7 @@ async def upgrade(sim: Sim, image: str = DEFAULT, *, before: str = FORMER, keeps
 
 
 async def test_cluster_keeps_its_image_with_a_warning_until_the_spec_names_one() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     operator = await upgrade(sim)
     assert images(sim) == {FORMER}
     assert condition_text(sim, "Degraded").startswith("False ImageKept")
@@ -49,13 +49,13 @@ async def test_cluster_keeps_its_image_with_a_warning_until_the_spec_names_one()
     ids=["chosen-tag", "chosen-repository", "current-repository"],
 )
 async def test_other_changes_of_the_default_image_apply(before: str, default: str, keeps: bool, expected: str) -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     await upgrade(sim, default, before=before, keeps=keeps)
     assert images(sim) == {expected}
 
 
 async def test_rendered_chart_with_only_a_tag_changes_only_the_tag() -> None:
-    sim = Sim(3, spec={"image": FORMER})
+    sim = OpenSim(3, spec={"image": FORMER})
     operator = await upgrade(sim, keeps=False)
     sim.annotate(names.KEEP_REPOSITORY_ANNOTATION, "true")
     sim.edit(image=DEFAULT)
@@ -68,7 +68,7 @@ async def test_rendered_chart_with_only_a_tag_changes_only_the_tag() -> None:
 
 
 async def test_image_is_kept_through_hibernation_and_the_loss_of_the_statefulset() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     operator = await upgrade(sim)
     sim.delete(("StatefulSet", NAME), orphan=True)
     await sim.run(20, operator)

@@ -9,7 +9,7 @@ import httpx
 import pytest
 import typer
 from tests.operator.builders import configuration, member, member_status, pod, world
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim
 from tests.operator.member_settings import extreme_settings
 
 from oarlock.cli.serve.command import serve
@@ -117,7 +117,7 @@ async def test_large_timing_change_takes_two_steps() -> None:
     def timings() -> list[Timing]:
         return [timing_of_pod(manifest) for manifest, _ in sim.running()]
 
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run(40)
     sim.edit(electionTimeoutMilliseconds=10_000, heartbeatIntervalMilliseconds=1000)
     await sim.run(20, reconciler)

@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 from tests.operator.builders import world
 from tests.operator.controller.support import progressing
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim
 
 from oarlock_operator.diagnosis.pod_names import estimate_reconnect_time
 
@@ -18,7 +18,7 @@ NEW_CLASS = [{"storage": {"size": "1Gi", "storageClassName": "fast"}}]
 async def measure_outage(size, changes, dns_cache_seconds, relearn_seconds) -> int:
     """Applies the changes back to back. Returns for how many seconds every Pod was too new for the clients."""
     spec = {"image": "a:1", "minReadySeconds": 0, "dnsCacheSeconds": dns_cache_seconds}
-    sim = Sim(size, nodes=size + 1, spec=spec)
+    sim = OpenSim(size, nodes=size + 1, spec=spec)
     reconciler = await sim.run(40)
 
     def list_uids() -> set[str]:

@@ -15,7 +15,7 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from tests.operator import oracles
 from tests.operator.controller.recovery_support import ask, bootstrap_record, frozen, recovery_status, running, voters
-from tests.operator.fake.cluster import NAME, Crash, InvariantViolation, Sim
+from tests.operator.fake.cluster import NAME, Crash, InvariantViolation, OpenSim, Sim
 from tests.operator.planner.support import condition_of
 
 from oarlock_operator import names
@@ -190,7 +190,7 @@ def test_no_order_of_events_makes_two_clusters(replicas: int, deeds: list[Any], 
 
 
 async def run_scenario(replicas: int, deeds: list[Any], seed: int) -> None:
-    sim = Sim(replicas, seed=seed)
+    sim = OpenSim(replicas, seed=seed)
     operator, hired = await sim.run(15), 1
 
     async def passes(count: int) -> None:

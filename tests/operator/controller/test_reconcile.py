@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from tests.operator.fake import admin_api
-from tests.operator.fake.cluster import NAME, Crash, FakeKube, InvariantViolation, Sim
+from tests.operator.fake.cluster import NAME, Crash, FakeKube, InvariantViolation, OpenSim, Sim
 
 from oarlock.wire.admin_models import BootstrapRequest, ConfigurationRequest, ResetRequest, StatusResponse
 from oarlock_operator import names
@@ -37,7 +37,7 @@ def pods(sim: Sim) -> int:
 
 @pytest.mark.parametrize("replicas", [1, 2, 3, 5, 9])
 async def test_cluster_is_bootstrapped_once_and_reaches_its_size(replicas: int) -> None:
-    sim = Sim(replicas)
+    sim = OpenSim(replicas)
     await sim.run()
     assert voters(sim) == list(range(replicas))
     assert sim.calls.count("bootstrap demo-0") == 1
@@ -50,7 +50,7 @@ async def test_cluster_is_bootstrapped_once_and_reaches_its_size(replicas: int) 
 @pytest.mark.parametrize("saved", [b"%s\n", b"\xef\xbb\xbf%s\r\n"])
 async def test_token_saved_with_whitespace_or_a_byte_order_mark_still_works(saved: bytes) -> None:
     """The members read it in their file, white space and byte-order mark or not; so must the operator."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run()
     secret = sim.objects[("Secret", names.admin_secret(NAME))]
     secret["data"]["token"] = base64.b64encode(saved % base64.b64decode(secret["data"]["token"])).decode()
@@ -60,7 +60,7 @@ async def test_token_saved_with_whitespace_or_a_byte_order_mark_still_works(save
 
 async def test_bootstrap_intent_is_not_written_if_the_resource_version_changed() -> None:
     """Somebody changed the object in between: the latch is refused, and planned again on what is there now."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = sim.reconciler()
     await sim.run(3, reconciler)
     assert "bootstrap" not in sim.objects[(names.KIND, NAME)]["status"]
@@ -84,7 +84,7 @@ async def test_bootstrap_intent_is_not_written_if_the_resource_version_changed()
 
 async def test_all_missing_members_are_added_in_one_change() -> None:
     """Never through an even size: 1 to 3, 3 to 5 and back are one change each (rules 13 and 14)."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run()
     assert [call for call in sim.calls if call.startswith("configure")] == ["configure 1+2"]
     sim.calls.clear()
@@ -100,7 +100,7 @@ async def test_all_missing_members_are_added_in_one_change() -> None:
 async def test_scaling_from_three_to_one_and_back_works_with_either_retention_policy(policy: str) -> None:
     """A kept volume is reset before its member is added again, since its old id has a tombstone (rule 15)."""
     retention = {"whenDeleted": "Retain", "whenScaled": policy}
-    sim = Sim(3, spec={"storage": {"size": "1Gi", "retention": retention}})
+    sim = OpenSim(3, spec={"storage": {"size": "1Gi", "retention": retention}})
     await sim.run()
     sim.scale(1)
     await sim.run()
@@ -115,7 +115,7 @@ async def test_scaling_from_three_to_one_and_back_works_with_either_retention_po
 
 
 async def test_leadership_is_transferred_before_the_leader_is_removed() -> None:
-    sim = Sim(5)
+    sim = OpenSim(5)
     await sim.run()
     group = sim.group()
     assert group is not None
@@ -129,7 +129,7 @@ async def test_leadership_is_transferred_before_the_leader_is_removed() -> None:
 
 async def test_a_quiet_cluster_causes_no_writes() -> None:
     """Invariant 10: healthy and unchanged means not one write to the API server, and none to members."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run()
     sim.writes.clear()
     sim.calls.clear()
@@ -158,19 +158,19 @@ async def requests_of(sim: Sim, seconds: float, refuses: str = "") -> int:
 
 
 async def test_writes_that_kubernetes_rejects_are_retried_with_backoff() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     asked = await requests_of(sim, 600, refuses="StatefulSet")
     assert condition(sim, "Progressing") == ("False", "ReconcileError")
     assert asked < 600, "each try takes a dozen requests, and is made twice a minute in the end"
 
 
 async def test_waiting_for_pods_keeps_the_api_request_rate_low() -> None:
-    sim = Sim(3)  # whose controllers never run
+    sim = OpenSim(3)  # whose controllers never run
     assert await requests_of(sim, 600) < 400
 
 
 async def test_a_deleted_pod_comes_back_as_the_same_member() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run()
     group = sim.group()
     assert group is not None
@@ -183,7 +183,7 @@ async def test_a_deleted_pod_comes_back_as_the_same_member() -> None:
 
 async def test_a_silent_member_is_never_removed() -> None:
     """Not to answer is no proof of a lost disk."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run()
     sim.down.add("demo-1")
     sim.calls.clear()
@@ -196,7 +196,7 @@ async def test_a_silent_member_is_never_removed() -> None:
 
 @pytest.mark.parametrize("damage", ["emptied", "corrupt", "another volume"])
 async def test_a_member_whose_disk_is_proven_lost_is_replaced(damage: str) -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run()
     group, disk = sim.group(), sim.disk_of("demo-1")
     assert group is not None
@@ -217,7 +217,7 @@ async def test_a_member_whose_disk_is_proven_lost_is_replaced(damage: str) -> No
 
 async def test_two_lost_disks_of_three_change_nothing() -> None:
     """There is no quorum left to decide; the operator says so and waits for a person."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run()
     sim.empty_disk(1)
     sim.empty_disk(2)
@@ -228,7 +228,7 @@ async def test_two_lost_disks_of_three_change_nothing() -> None:
 
 
 async def test_cluster_that_lost_every_disk_is_not_bootstrapped_again() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run()
     for ordinal in range(3):
         sim.empty_disk(ordinal)
@@ -240,7 +240,7 @@ async def test_cluster_that_lost_every_disk_is_not_bootstrapped_again() -> None:
 
 @pytest.mark.parametrize("size", [1, 3])
 async def test_cluster_whose_only_data_is_corrupt_is_not_told_to_recover(size: int) -> None:
-    sim = Sim(size)
+    sim = OpenSim(size)
     await sim.run()
     for ordinal in range(1, size):
         sim.empty_disk(ordinal)
@@ -256,7 +256,7 @@ async def test_cluster_whose_only_data_is_corrupt_is_not_told_to_recover(size: i
 
 async def test_recreated_cluster_adopts_its_volumes() -> None:
     """Deleted and applied again with Retain: the data is there and nothing is founded again."""
-    sim = Sim(5)
+    sim = OpenSim(5)
     await sim.run()
     old = sim.group()
     assert old is not None
@@ -276,7 +276,7 @@ async def test_recreated_cluster_adopts_its_volumes() -> None:
 @pytest.mark.parametrize("image", ["a:1", "bad:1"])
 async def test_cluster_deleted_before_bootstrap_can_be_created_again(image: str) -> None:
     """Deleted before it was bootstrapped, and applied again, perhaps with another image."""
-    sim = Sim(3, spec={"image": image})
+    sim = OpenSim(3, spec={"image": image})
     await sim.run(3)
     assert not sim.groups
     sim.delete_cluster()
@@ -291,7 +291,7 @@ async def test_cluster_deleted_before_bootstrap_can_be_created_again(image: str)
 @pytest.mark.parametrize("doubt", ["a member was there", "set aside", "not scanned yet", "its owner is gone"])
 async def test_old_volume_that_may_have_held_data_blocks_bootstrap(doubt: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Who was wiped or reset calls itself empty too. What the message tells to do helps."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run(3)
     sim.delete_cluster()
     claim = sim.objects[("PersistentVolumeClaim", "data-demo-1")]
@@ -329,7 +329,7 @@ async def test_old_volume_that_may_have_held_data_blocks_bootstrap(doubt: str, m
 
 async def test_a_smaller_spec_waits_until_writes_are_accepted() -> None:
     """min_voters is a latch in replicated state: below it no write is ever accepted, so it is reached first."""
-    sim = Sim(5)
+    sim = OpenSim(5)
     reconciler = sim.reconciler()
     for _ in range(30):
         await sim.run(1, reconciler)
@@ -346,7 +346,7 @@ async def test_a_smaller_spec_waits_until_writes_are_accepted() -> None:
 
 async def test_replicas_follow_the_committed_configuration() -> None:
     """While the joint configuration is not committed, its outgoing members keep their pods."""
-    sim = Sim(5)
+    sim = OpenSim(5)
     reconciler = await sim.run()
     sim.hold_commits = True
     sim.scale(3)
@@ -359,7 +359,7 @@ async def test_replicas_follow_the_committed_configuration() -> None:
 
 
 async def test_member_unknown_to_the_operator_is_never_removed() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run()
     group = sim.group()
     assert group is not None
@@ -372,7 +372,7 @@ async def test_member_unknown_to_the_operator_is_never_removed() -> None:
 
 
 async def test_two_operators_do_not_act_at_once() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     first = await sim.run(3)
     second = sim.reconciler("operator-2")
     sim.writes.clear()
@@ -385,7 +385,7 @@ async def test_two_operators_do_not_act_at_once() -> None:
 
 
 async def test_foreign_object_with_the_name_of_a_child_is_left_unchanged() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     meta = {"name": NAME, "namespace": "default"}
     theirs = sim.put({"apiVersion": "v1", "kind": "Service", "metadata": meta, "spec": {"ports": []}})
     version = theirs["metadata"]["resourceVersion"]
@@ -409,12 +409,12 @@ async def scenario(sim: Sim) -> None:
 @pytest.mark.long
 async def test_a_crash_after_any_side_effect_ends_in_the_same_state() -> None:
     """Invariant 11: the operator dies right after each single write or call, once each, and another one goes on."""
-    uninterrupted = Sim(3)
+    uninterrupted = OpenSim(3)
     await scenario(uninterrupted)
     effects = len(uninterrupted.writes) + len(uninterrupted.calls)
     assert effects > 30
     for cut in range(1, effects + 1):
-        sim = Sim(3)
+        sim = OpenSim(3)
         sim.fail_after = cut
         try:
             await scenario(sim)
@@ -435,7 +435,7 @@ async def test_a_crash_after_any_side_effect_ends_in_the_same_state() -> None:
 @pytest.mark.parametrize("nth", range(1, 12))
 async def test_lost_response_does_not_cause_a_repeated_action(nth: int) -> None:
     """The call took effect, its answer did not arrive: the next pass looks instead of asking again."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = sim.reconciler()
     done = 0
     for _ in range(60):
@@ -452,7 +452,7 @@ async def test_lost_response_does_not_cause_a_repeated_action(nth: int) -> None:
 
 async def test_oracles_detect_injected_violations() -> None:
     """Each thing that the model forbids is noticed when it is done."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run()
     kube, members = reconciler._context.kube, reconciler._context.members
     assert isinstance(kube, FakeKube)

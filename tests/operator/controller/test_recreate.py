@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from tests.operator.fake import controllers, raft
-from tests.operator.fake.cluster import NAME, FakeKube, Sim
+from tests.operator.fake.cluster import NAME, FakeKube, OpenSim, Sim
 from tests.operator.fuzzer import quiet_logs
 
 from oarlock_operator import names
@@ -52,7 +52,7 @@ async def test_a_cluster_that_is_being_collected_is_not_adopted(passes: int) -> 
 
     The operator has a pass or more, then the collector comes. The user asked for a new, empty cluster.
     """
-    sim = Sim(3, spec={"storage": {"size": "1Gi", "retention": {"whenDeleted": "Delete", "whenScaled": "Retain"}}})
+    sim = OpenSim(3, spec={"storage": {"size": "1Gi", "retention": {"whenDeleted": "Delete", "whenScaled": "Retain"}}})
     await sim.run()
     old = sim.objects.pop((names.KIND, NAME))
     sim.make_cluster(3, {k: v for k, v in old["spec"].items() if k != "replicas"})
@@ -67,7 +67,7 @@ async def test_a_cluster_that_is_being_collected_is_not_adopted(passes: int) -> 
 
 async def test_volumes_of_an_orphaned_statefulset_are_eventually_adopted() -> None:
     """Deleted with --cascade=orphan before it was founded, applied again, and scaled while it is being founded."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     first = sim.reconciler()
     await sim.run(2, first)
     assert sim.group() is None
@@ -98,7 +98,7 @@ async def test_cluster_can_be_scaled_in_before_bootstrap(monkeypatch: pytest.Mon
     real = controllers._node_for
     full = ("data-demo-3", "data-demo-4")
     monkeypatch.setattr(controllers, "_node_for", lambda s, c: None if c["metadata"]["name"] in full else real(s, c))
-    sim = Sim(5)
+    sim = OpenSim(5)
     reconciler = await sim.run(10)
     sim.scale(3)
     await sim.run(60, reconciler)
@@ -108,7 +108,7 @@ async def test_cluster_can_be_scaled_in_before_bootstrap(monkeypatch: pytest.Mon
 async def test_volumes_of_an_orphaned_statefulset_do_not_block_the_next_cluster() -> None:
     """As above, with whenDeleted Delete: two of five volumes stay, with the data of a cluster that is gone."""
     retention = {"whenDeleted": "Delete", "whenScaled": "Delete"}
-    sim = Sim(3, spec={"storage": {"size": "1Gi", "retention": retention}})
+    sim = OpenSim(3, spec={"storage": {"size": "1Gi", "retention": retention}})
     await sim.run(2)
     assert sim.group() is None
     sim.delete_cluster(orphan=True)
@@ -149,7 +149,7 @@ async def test_retain_policy_takes_effect_even_if_the_volumes_cannot_be_expanded
 ) -> None:
     """A larger size was asked for once, and the class refuses it. Then a person wants to keep the data, and deletes."""
     storage = {"size": "1Gi", "retention": {"whenDeleted": "Delete", "whenScaled": "Retain"}}
-    sim = Sim(3, spec={"storage": storage})
+    sim = OpenSim(3, spec={"storage": storage})
     reconciler = await sim.run()
     refuse_growth(monkeypatch)
     sim.edit(storage={**storage, "size": "2Gi"})
@@ -167,7 +167,7 @@ async def test_volume_that_held_acknowledged_data_is_never_bootstrapped_again(
     monkeypatch: pytest.MonkeyPatch, why: str
 ) -> None:
     """Then a disk that comes up empty (not mounted after a reboot) is no disk that never had data."""
-    sim = Sim(1)
+    sim = OpenSim(1)
     if "grow" in why:
         refuse_growth(monkeypatch)
         await sim.run(1)

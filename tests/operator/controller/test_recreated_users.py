@@ -122,7 +122,7 @@ async def test_secrets_from_another_namespace_get_new_tokens() -> None:
     old, _ = await with_user()
     sim = AuthSim(1)
     sim.add_user("web", read=["a/"])
-    tokens = {"web": f"{names.user_token('prod', 'web')}.{'x' * 43}", ADMIN[1]: old.secret(ADMIN[1])["token"]}
+    tokens = {"web": f"{names.user_tokens('prod', 'web')[0]}.{'x' * 43}", ADMIN[1]: old.secret(ADMIN[1])["token"]}
     for name, token in tokens.items():
         live = old.objects["Secret", name]
         sim.put(exported(live) | {"data": build_detach_patch(live, ("prod", NAME), token)["data"]})

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from tests.operator.fake import controllers
-from tests.operator.fake.cluster import NAME, FakeKube, Sim
+from tests.operator.fake.cluster import NAME, FakeKube, OpenSim, Sim
 from tests.operator.fuzzer import quiet_logs
 
 from oarlock_operator import names
@@ -35,7 +35,7 @@ async def test_draining_the_first_member_after_a_later_one_crashed_causes_no_rol
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """demo-2 was Ready on the new image for long; demo-1 crashed once since; then the Node of demo-2 is drained."""
-    sim = Sim(3, spec={"image": "a:1", "minReadySeconds": 30})
+    sim = OpenSim(3, spec={"image": "a:1", "minReadySeconds": 30})
     reconciler = await sim.run(30)
     real, crashed = controllers._running, set()
 
@@ -64,7 +64,7 @@ async def test_draining_the_first_member_after_a_later_one_crashed_causes_no_rol
 @pytest.mark.parametrize("reason", ["Evicted", "Terminated"])
 async def test_kubelet_eviction_does_not_count_as_a_crash(reason: str) -> None:
     """Pressure on the Node, or its graceful shutdown: the pod has failed, and the StatefulSet makes it anew."""
-    sim = Sim(3, spec={"image": "a:1", "minReadySeconds": 30})
+    sim = OpenSim(3, spec={"image": "a:1", "minReadySeconds": 30})
     reconciler = await sim.run(30)
     sim.edit(image="a:2")
     for _ in range(100):
@@ -88,7 +88,7 @@ async def test_kubelet_eviction_does_not_count_as_a_crash(reason: str) -> None:
 
 async def test_restart_event_is_emitted_once_with_an_older_crd(monkeypatch: pytest.MonkeyPatch) -> None:
     """The API server rejects the fields that an older CRD lacks, so the operator omits them."""
-    sim = Sim(3, spec={"image": "a:1"})
+    sim = OpenSim(3, spec={"image": "a:1"})
     reconciler = await sim.run(30)
     real, apply = controllers._running, FakeKube.apply
 
@@ -122,7 +122,7 @@ async def test_restart_event_is_emitted_once_with_an_older_crd(monkeypatch: pyte
 @pytest.mark.parametrize("image", ["crash:1", "bad:1", "late:1"])
 async def test_bad_template_is_rolled_back_even_if_its_first_member_lost_its_disk(image: str) -> None:
     """Replace takes the slot of RollingUpdate, and the new member comes up on the bad template."""
-    sim = Sim(3, spec={"image": "a:1", "minReadySeconds": 30})
+    sim = OpenSim(3, spec={"image": "a:1", "minReadySeconds": 30})
     reconciler = await sim.run(30)
     sim.edit(image=image)
     for _ in range(100):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.operator.controller.support import disruptions, progressing, running, status
-from tests.operator.fake.cluster import NAME, Crash, Sim
+from tests.operator.fake.cluster import NAME, Crash, OpenSim, Sim
 
 from oarlock_operator import names
 from oarlock_operator.k8s.client import KubeError
@@ -56,7 +56,7 @@ async def test_rolling_update_brings_every_pod_to_the_new_image(size: int) -> No
 @pytest.mark.parametrize("size", [1, 3])
 async def test_image_that_crashes_late_is_rolled_back_after_one_member(size: int) -> None:
     """It becomes Ready and participates, and ends 20 s later, again and again."""
-    sim = Sim(size, spec={"image": "a:1", "minReadySeconds": 30})
+    sim = OpenSim(size, spec={"image": "a:1", "minReadySeconds": 30})
     reconciler = await sim.run(30)
     sim.writes.clear()
     sim.edit(image="late:1")
@@ -109,7 +109,7 @@ async def test_bad_image_is_tried_again_after_a_manual_revert() -> None:
 
 @pytest.mark.parametrize("bad", ["bad:1", "crash:1"])
 async def test_cluster_created_with_a_bad_image_is_bootstrapped_with_a_corrected_one(bad: str) -> None:
-    sim = Sim(3, spec={"image": bad})
+    sim = OpenSim(3, spec={"image": bad})
     reconciler = await sim.run(20)
     assert sim.groups == {}
     sim.edit(image="a:2")
@@ -122,7 +122,7 @@ async def test_cluster_created_with_a_bad_image_is_bootstrapped_with_a_corrected
 @pytest.mark.long
 async def test_rollback_restores_the_exact_template_of_the_older_operator(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its default image fails, and it cannot render the template of before: Kubernetes has kept it."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     first = await sim.run(30)
     await first.close()
     before = {pod["metadata"]["uid"] for (kind, _), pod in sim.objects.items() if kind == "Pod"}
@@ -264,7 +264,7 @@ async def test_update_continues_after_a_lost_disk_and_a_scale_out() -> None:
 @pytest.mark.long
 async def test_status_operation_records_each_operation_while_it_is_in_progress() -> None:
     """Invariant 19: it stands before the first act, and is cleared at the end."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     seen: list[str] = []
 
     def watch(what: str) -> None:

@@ -7,7 +7,7 @@ import random
 
 import pytest
 from tests.operator.controller.support import condition_text, progressing
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim
 
 from oarlock.wire.admin_models import State
 from oarlock_operator import names
@@ -20,7 +20,7 @@ from oarlock_operator.manager.main import reserve_rollout_slots
 MOST, CLUSTERS = 2, 6
 
 
-class Neighbour(Sim):
+class Neighbour(OpenSim):
     """One of several clusters: the passes over the others go on while a call of its own is under way."""
 
     def __init__(self, number: int, dice: random.Random):
@@ -104,7 +104,7 @@ class Update:
     """A cluster that is updated by an operator with one slot."""
 
     def __init__(self) -> None:
-        self.sim, self.limiter = Sim(3, seed=1, spec={"image": "a:1"}), RolloutLimiter(1)
+        self.sim, self.limiter = OpenSim(3, seed=1, spec={"image": "a:1"}), RolloutLimiter(1)
         self.reconciler = self.sim.reconciler(turns=self.limiter)
 
     async def start(self, image: str, **spec: object) -> None:
@@ -167,7 +167,7 @@ async def test_resumed_update_takes_a_slot_again() -> None:
 
 
 async def test_image_that_was_rolled_back_does_not_spread() -> None:
-    update, other = Update(), Sim(1, seed=2, spec={"image": "a:1"})
+    update, other = Update(), OpenSim(1, seed=2, spec={"image": "a:1"})
     await update.start("a:crash")
     await update.wait()
     assert progressing(update.sim) == ("False", "RolledBack")

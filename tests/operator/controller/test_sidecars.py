@@ -7,7 +7,7 @@ import json
 import pytest
 from tests.operator.controller.support import condition_text, disruptions, progressing, status
 from tests.operator.fake import controllers
-from tests.operator.fake.cluster import Sim
+from tests.operator.fake.cluster import OpenSim, Sim
 
 from oarlock_kubectl.observed_state import explain_pod_absence
 from oarlock_operator.api.base import Manifest
@@ -54,7 +54,7 @@ def sidecar_images(sim: Sim) -> list[str]:
 
 
 async def start(**spec: object) -> tuple[Sim, Reconciler]:
-    sim = Sim(3, spec={"image": "a:1", "pod": with_sidecar("agent:1"), **spec})
+    sim = OpenSim(3, spec={"image": "a:1", "pod": with_sidecar("agent:1"), **spec})
     return sim, await sim.run(30)
 
 

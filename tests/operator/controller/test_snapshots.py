@@ -11,7 +11,7 @@ from typing import Any
 import httpx
 import pytest
 from tests.operator.builders import configuration, member_status, node_id, world
-from tests.operator.fake.cluster import NAME, Crash, Sim
+from tests.operator.fake.cluster import NAME, Crash, OpenSim
 
 from oarlock.wire.admin_models import SnapshotModel
 from oarlock_operator import names
@@ -232,7 +232,7 @@ def test_overlong_request_is_truncated() -> None:
 @pytest.mark.parametrize("effects", range(1, 9))
 async def test_a_request_is_carried_out_though_the_operator_dies(effects: int) -> None:
     """After any of its side effects; whoever comes next asks again at most the one whose answer was not written."""
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run()
     sim.objects[(names.KIND, NAME)]["metadata"]["annotations"] = {names.SNAPSHOT_ANNOTATION: "a"}
     before = len(sim.calls)

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from tests.operator.fake import controllers
-from tests.operator.fake.cluster import NAME, Crash, Sim
+from tests.operator.fake.cluster import NAME, Crash, OpenSim, Sim
 from tests.operator.planner.support import condition_of, ids
 
 from oarlock_operator import names
@@ -31,7 +31,7 @@ def voters(sim: Sim) -> int:
 
 
 async def running(replicas: int) -> Sim:
-    sim = Sim(replicas, nodes=4)
+    sim = OpenSim(replicas, nodes=4)
     await sim.run(40)
     assert classes(sim) == ["standard"] * replicas
     return sim

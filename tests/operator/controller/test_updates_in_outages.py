@@ -9,7 +9,7 @@ import pytest
 from tests.operator import update_fuzzer
 from tests.operator.builders import NOW, configuration, member_status, world
 from tests.operator.controller.support import condition_text, disruptions, progressing, status
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim
 from tests.operator.fake.controllers import copied
 from tests.operator.lasting_faults import FAULTS, heal, healthy_cluster, skip_time
 from tests.operator.update_fuzzer import image_of, read_transitions
@@ -180,7 +180,7 @@ async def test_straggler_of_a_finished_update_does_not_bring_its_template_back()
 
 @pytest.mark.parametrize(("version", "result"), [(5, "a:1"), (6, "a:late")])
 async def test_no_rollback_selects_a_release_that_cannot_read_the_cluster_version(version, result):
-    sim = Sim(1, spec={"image": "a:1", "minReadySeconds": 30})
+    sim = OpenSim(1, spec={"image": "a:1", "minReadySeconds": 30})
     sim.cluster_version = 5
     operator = await sim.run(10)
     sim.edit(image="a:late")

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from tests.operator.controller.support import assert_quiet, condition_text, pods, progressing, status
-from tests.operator.fake.cluster import NAME, Crash, Sim
+from tests.operator.fake.cluster import NAME, Crash, OpenSim, Sim
 from tests.operator.fake.controllers import copied
 from tests.operator.planner.support import ids
 
@@ -50,7 +50,7 @@ async def run(sim: Sim, operator: Reconciler, minutes: int) -> None:
 
 async def old_cluster(size: int = 3, **spec: Any) -> tuple[Sim, Reconciler]:
     """Returns a cluster whose last update led from 0.5.0 to 0.6.0, and the new operator, whose default image is NEW."""
-    sim = Sim(size, spec=spec)
+    sim = OpenSim(size, spec=spec)
     sim.cluster_version = 5
     with pytest.MonkeyPatch.context() as patch:
         without_gate(patch)
@@ -104,7 +104,7 @@ async def test_old_cluster_keeps_its_pods_and_reports_the_remedy(spec: dict[str,
 
 async def test_release_is_not_derived_from_the_tag(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Sim, "version_of", staticmethod(lambda _: "0.7.0"))
-    sim = Sim(3, spec={"image": OLD})
+    sim = OpenSim(3, spec={"image": OLD})
     operator = await sim.run(15)
     sim.edit(image=NEW)
     await sim.run(25, operator)
@@ -283,7 +283,7 @@ async def test_unfinished_update_of_the_previous_operator_stays_as_it_is() -> No
     ("size", "behavior"), [(3, "works"), (3, "is refused"), (3, "is outdated"), (2, "is refused"), (1, "is outdated")]
 )
 async def test_update_to_an_old_release_is_rolled_back(size: int, behavior: str) -> None:
-    sim = Sim(size, spec={"image": NEW, "minReadySeconds": 0})
+    sim = OpenSim(size, spec={"image": NEW, "minReadySeconds": 0})
     operator = await sim.run(15)
     sim.edit(image=OLD)
     downgraded: set[str] = set()
@@ -299,12 +299,12 @@ async def test_update_to_an_old_release_is_rolled_back(size: int, behavior: str)
 
 
 async def test_new_cluster_with_an_old_image_starts_and_reports_the_remedy() -> None:
-    sim = Sim(3, spec={"image": OLD})
+    sim = OpenSim(3, spec={"image": OLD})
     await sim.run(20)
     assert (len(sim.working_voters()), progressing(sim), status(sim).operation) == (3, GATED, None)
 
 
 async def test_default_image_is_not_offered_if_it_is_the_old_image() -> None:
-    sim = Sim(1)
+    sim = OpenSim(1)
     await sim.run(12, sim.reconciler(image=OLD))
     assert list_patches(sim)[-1] == {"image": "IMAGE", "hibernated": False}

@@ -9,7 +9,7 @@ import pytest
 import structlog
 from structlog.testing import capture_logs
 from tests.operator.controller.support import ADMIN, AuthSim
-from tests.operator.fake.cluster import NAME, Crash, Sim
+from tests.operator.fake.cluster import NAME, Crash, OpenSim
 
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
@@ -420,7 +420,7 @@ async def test_missing_raftuser_crd_is_logged_once_and_does_not_block_startup(
 
 @pytest.mark.long
 async def test_user_secret_gets_the_https_endpoint_once_every_pod_serves_tls() -> None:
-    sim = Sim(3, spec={"auth": {}})
+    sim = OpenSim(3, spec={"auth": {}})
     reconciler = await sim.run(60)
 
     def login() -> dict[str, str]:

@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING, NamedTuple
 from pydantic import BaseModel
 from tests.operator import oracles
 from tests.operator.fake import raft, recovery, tls
-from tests.operator.fake.auth import AccessCalls
+from tests.operator.fake.auth import AccessCalls, AuthState
 from tests.operator.fake.raft import Disk, Group
 
 from oarlock.api.stand_in import blocked_status
 from oarlock.cluster.quorum_size import quorum
+from oarlock.cluster.releases import is_previous_release
 from oarlock.cluster.token import token_id
 from oarlock.quorum_recovery.steps import AdminCall
 from oarlock.wire import admin_models
@@ -91,7 +92,10 @@ class FakeMembers(AccessCalls):
             if disk.cluster_id.startswith(f"{request.cluster_id}+"):
                 return admin_models.BootstrapResponse(cluster_id=disk.cluster_id, node_id=disk.node_id)
             raise MemberError("is not Idle", "not_idle", 409)
+        if request.authentication is not None and is_previous_release(self.sim.version_of(pod)):
+            raise MemberError("authentication: Extra inputs are not permitted", "bad_request", 400)
         oracles.check_bootstrap(self.sim, self.operator_view, disk, request)
+        self.sim.auth_state = AuthState(on=bool(request.authentication), is_opted_out=request.authentication is False)
         disk.cluster_id = f"{request.cluster_id}+{self.sim.rng.getrandbits(64):016x}"
         disk.log = 1
         name = pod["metadata"]["name"]
@@ -322,6 +326,7 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
         version=sim.version_of(pod),
         cluster_version=sim.cluster_version,
         access_rights=sim.auth_state.on,
+        auth_opted_out=sim.auth_state.is_opted_out,
         role=role,
         term=group.term if group else 0,
         leader=(group.leader or None) if group and not apart else None,

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from tests.operator import oracles
 
+from oarlock.cluster.versions import OPT_OUT_SINCE
 from oarlock.wire.auth_models import AuthRequest, AuthResponse, TokenModel, TokenRequest, TokenResponse, TokensResponse
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.resources.client_secrets import hash_token
@@ -23,6 +24,7 @@ class AuthState:
     """The replicated authentication state: whether authentication is enabled, and the tokens by name."""
 
     on: bool = False
+    is_opted_out: bool = False
     tokens: dict[str, TokenModel] = field(default_factory=dict)
 
     def authenticate(self, token: str) -> TokenModel | None:
@@ -54,7 +56,9 @@ class AccessCalls:
         await self._begin("switch", endpoint)
         if request.enabled:
             self._keep(TokenRequest(name=request.name, sha256=request.sha256, admin=True, replace=True))
-        self.sim.auth_state.on = request.enabled
+        state = self.sim.auth_state
+        state.is_opted_out = not request.enabled and (state.on or self.sim.cluster_version >= OPT_OUT_SINCE)
+        state.on = request.enabled
         self._done(f"switch {'on' if request.enabled else 'off'}")
         return AuthResponse(enabled=request.enabled, token=None)
 

@@ -44,9 +44,21 @@ from oarlock_operator.k8s.cluster_lease import ClusterLease
 from oarlock_operator.label_selectors import selects
 from oarlock_operator.metrics import Metrics
 
-__all__ = ["NAME", "NAMESPACE", "Crash", "Disk", "FakeKube", "FakeMembers", "Group", "InvariantViolation", "Sim"]
+__all__ = [
+    "NAME",
+    "NAMESPACE",
+    "Crash",
+    "Disk",
+    "FakeKube",
+    "FakeMembers",
+    "Group",
+    "InvariantViolation",
+    "OpenSim",
+    "Sim",
+]
 
 NAMESPACE, NAME = "default", "demo"
+OPT_OUTS = {"tls": {"mode": "Off"}, "auth": {"enabled": False}}
 Key = tuple[str, str]
 
 
@@ -565,3 +577,10 @@ class Sim:
             await asyncio.sleep(0)
         self.settle()
         return reconciler
+
+
+class OpenSim(Sim):
+    """A cluster that opts out of TLS and authentication unless its spec names them, for the tests of other features."""
+
+    def make_cluster(self, replicas: int, spec: Manifest | None = None) -> None:
+        super().make_cluster(replicas, copied(OPT_OUTS) | (spec or {}))

@@ -21,7 +21,7 @@ from typing import Any
 
 from tests.operator import oracles
 from tests.operator.fake import controllers, raft
-from tests.operator.fake.cluster import NAME, Crash, Key, Sim
+from tests.operator.fake.cluster import NAME, Crash, Key, OpenSim, Sim
 
 from oarlock.wire import admin_models
 from oarlock_operator import names
@@ -66,7 +66,7 @@ class _Objects(dict[Key, Manifest]):
         return super().pop(key, *default)
 
 
-class FaultySim(Sim):
+class FaultySim(OpenSim):
     """A `Sim` that injects faults at `fault_rates`. All its random choices come from `fault_rng`."""
 
     def __init__(self, replicas: int = 3, *, seed: int = 0, spec: Manifest | None = None, nodes: int = 3):

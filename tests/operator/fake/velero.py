@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 from tests.operator.fake import cluster as model
-from tests.operator.fake.cluster import NAME, NAMESPACE, Sim
+from tests.operator.fake.cluster import NAME, NAMESPACE, OpenSim, Sim
 
 from oarlock_operator import names
 
@@ -22,7 +22,7 @@ async def original(monkeypatch: pytest.MonkeyPatch, replicas: int = 3, **spec: o
     """A healthy cluster in the namespace `prod`."""
     with monkeypatch.context() as patched:
         patched.setattr(model, "NAMESPACE", ORIGINAL)
-        sim = Sim(replicas, spec=spec)
+        sim = OpenSim(replicas, spec=spec)
         await sim.run(40)
     return sim
 
@@ -32,7 +32,7 @@ def restore(
 ) -> Sim:
     """A new Kubernetes with these kinds in the namespace `default`, without uids, owners and field managers."""
     namespace = source.objects[(names.KIND, NAME)]["metadata"]["namespace"]
-    sim = Sim(seed=source.rng.getrandbits(32))
+    sim = OpenSim(seed=source.rng.getrandbits(32))
     sim.now, sim.auth_state = source.now, source.auth_state
     for (kind, name), live in source.objects.items():
         left_out = kind == CLAIM and volumes is not None and names.ordinal_of_claim(NAME, name) not in volumes

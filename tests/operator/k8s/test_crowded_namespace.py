@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.operator.controller.support import condition_text
-from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
+from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, OpenSim
 from tests.operator.fake.http_api_server import Clusters, api_server, kubeconfig
 from tests.operator.k8s.support import operator, surroundings, until  # noqa: F401
 
@@ -21,7 +21,7 @@ CLAIM = "PersistentVolumeClaim"
 
 
 async def test_pods_are_scanned_only_before_a_volume_is_replaced() -> None:
-    sim, scans = Sim(3, nodes=4), []
+    sim, scans = OpenSim(3, nodes=4), []
     claims = {"unrelated": "other", "debug": "data-demo-2"}
 
     class CrowdedKube(FakeKube):
@@ -51,7 +51,7 @@ async def test_pods_are_scanned_only_before_a_volume_is_replaced() -> None:
 
 
 async def test_only_the_claims_of_a_cluster_are_cached_and_invalidate_its_list() -> None:
-    sim, watch = Sim(), Query("v1", CLAIM, "")
+    sim, watch = OpenSim(), Query("v1", CLAIM, "")
     cache = ReadCache(lambda _: None, lambda: sim.now, cluster_wide=True)
     cache.opened(watch)
     kube = CachingClient(FakeKube(sim), cache, NamespaceAccess(lambda: sim.now))

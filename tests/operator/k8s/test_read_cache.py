@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 from pydantic import ValidationError
-from tests.operator.fake.cluster import FakeKube, Sim
+from tests.operator.fake.cluster import FakeKube, OpenSim
 from tests.support.virtual_time import run_in_virtual_time
 
 from oarlock_operator import names
@@ -100,7 +100,7 @@ async def test_old_results_expire_and_are_freed() -> None:
 
 
 def test_burst_of_reads_is_queued_and_does_not_delay_a_write() -> None:
-    sim = Sim()
+    sim = OpenSim()
     sim.before = lambda *_: asyncio.sleep(1)
 
     async def test() -> None:

@@ -82,7 +82,7 @@ def test_failures_without_a_watch_event_are_found_by_polling_the_members() -> No
     async def test() -> None:
         operator = RunningOperator(sim)
         await operator.run(120)
-        del sim.auth_state.tokens[names.user_token(NAMESPACE, "user-0")]
+        del sim.auth_state.tokens[names.user_tokens(NAMESPACE, "user-0")[0]]
         await operator.expect_within(POLL_SECONDS, lambda: sim.lets_in("user-0"))
         sim.cut_off.add("demo-2")  # The Pod of an isolated member stays Ready.
         await operator.expect_within(6, lambda: condition_text(sim, "Degraded").startswith("True"))

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 from tests.operator.controller.support import AuthSim, progressing, running
-from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
+from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, OpenSim, Sim
 from tests.operator.fake.running_operator import RunningOperator
 from tests.support.virtual_time import run_in_virtual_time
 
@@ -41,7 +41,7 @@ def test_holder_keeps_the_lease_between_slow_retries() -> None:
 
 
 def test_new_leader_takes_the_clusters_as_soon_as_the_old_leader_has_stopped() -> None:
-    sim = Sim()
+    sim = OpenSim()
 
     async def test() -> None:
         first, second = election(sim, "a"), election(sim, "b")
@@ -62,7 +62,7 @@ def test_new_leader_takes_the_clusters_as_soon_as_the_old_leader_has_stopped() -
 
 
 async def test_leader_does_not_take_the_cluster_of_another_installation() -> None:
-    sim = Sim()
+    sim = OpenSim()
     assert await cluster_lease(sim, "other").ensure()
     leader = election(sim, "a")
     await leader.wait_until_leader()
@@ -71,7 +71,7 @@ async def test_leader_does_not_take_the_cluster_of_another_installation() -> Non
 
 @pytest.mark.parametrize("response_seconds", [0, 60])
 def test_leader_that_cannot_renew_restarts_when_its_lease_expires(response_seconds: int) -> None:
-    sim = Sim()
+    sim = OpenSim()
 
     async def fail(verb: str, kind: str, name: str) -> None:
         await asyncio.sleep(response_seconds)
@@ -89,7 +89,7 @@ def test_leader_that_cannot_renew_restarts_when_its_lease_expires(response_secon
 
 
 async def test_lost_response_to_a_renewal_is_not_a_new_acquisition_but_a_deleted_lease_is() -> None:
-    sim = Sim()
+    sim = OpenSim()
     lease = cluster_lease(sim, "a")
     for sim.lose_kube_response in (False, True, False):
         assert await lease.ensure()

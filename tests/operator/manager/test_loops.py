@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import structlog
 from structlog.testing import capture_logs
-from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
+from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, OpenSim, Sim
 from tests.operator.manager.support import LoopHarness, Passes, Still
 
 from oarlock_operator.k8s.client import KubeError
@@ -160,7 +160,7 @@ def lease(sim: Sim, identity: str) -> ClusterLease:
 
 
 async def test_lease_is_acquired_renewed_and_released() -> None:
-    sim = Sim()
+    sim = OpenSim()
     mine = lease(sim, "a")
     assert not mine.held
     assert await mine.ensure()
@@ -178,7 +178,7 @@ async def test_lease_is_acquired_renewed_and_released() -> None:
 
 async def test_foreign_lease_expires_after_it_is_observed_unchanged_for_its_duration() -> None:
     """The times written in it are another machine's clock."""
-    sim = Sim()
+    sim = OpenSim()
     assert await lease(sim, "a").ensure()
     other = lease(sim, "b")
     sim.now += 1000  # it may be long dead; we have not watched it yet
@@ -190,7 +190,7 @@ async def test_foreign_lease_expires_after_it_is_observed_unchanged_for_its_dura
 
 
 async def test_a_lease_that_is_renewed_is_never_taken() -> None:
-    sim = Sim()
+    sim = OpenSim()
     mine, other = lease(sim, "a"), lease(sim, "b")
     for _ in range(20):
         assert await mine.ensure()
@@ -199,7 +199,7 @@ async def test_a_lease_that_is_renewed_is_never_taken() -> None:
 
 
 async def test_own_lease_expires_when_it_cannot_be_renewed(monkeypatch: pytest.MonkeyPatch) -> None:
-    sim = Sim()
+    sim = OpenSim()
     mine = lease(sim, "a")
     assert await mine.ensure()
 

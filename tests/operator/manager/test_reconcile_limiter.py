@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 from tests.operator.controller.support import AuthSim
-from tests.operator.fake.cluster import Sim
+from tests.operator.fake.cluster import OpenSim
 from tests.operator.fake.running_operator import RunningOperator
 from tests.support.virtual_time import run_in_virtual_time
 
@@ -107,7 +107,7 @@ def test_expired_slots_and_deleted_clusters_leave_the_limit_unchanged() -> None:
 
 def test_reconciler_gives_up_its_slot_while_a_member_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reconcile_limiter, "RUNNING_SLOTS", 1)
-    sim, clock, limiter = Sim(1), SimpleNamespace(now=0.0), ReconcileLimiter()
+    sim, clock, limiter = OpenSim(1), SimpleNamespace(now=0.0), ReconcileLimiter()
 
     async def test() -> None:
         reconciler = await sim.run(10)

@@ -8,7 +8,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
-from tests.operator.fake.cluster import FakeKube, Sim
+from tests.operator.fake.cluster import FakeKube, OpenSim
 from tests.operator.planner.support import FILES, world
 from tests.support.x509_certificates import certificate
 
@@ -40,7 +40,7 @@ def handshake(pem: TlsPem, host: str) -> None:
     ids=["shortest", "over 64 with the prefix", "longest"],
 )
 async def test_every_name_of_a_cluster_verifies(namespace: str, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    sim = Sim(3, spec={"tls": {"alternativeNames": ["FD00:0::1", "DB.Example.com"]}})
+    sim = OpenSim(3, spec={"tls": {"alternativeNames": ["FD00:0::1", "DB.Example.com"]}})
     seen, kube, written = await world(sim), FakeKube(sim), list[Manifest]()
     seen = replace(
         seen, cluster=replace(seen.cluster, name=name, namespace=namespace), now=datetime.now(UTC).timestamp()

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import PrivateFormat
 from tests.operator import oracles
 from tests.operator.controller.support import DAY, HOSTS, authority, condition_text, give, shown
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim, Sim
 from tests.operator.fuzzer import quiet_logs
 from tests.operator.planner.support import FILES, world
 from tests.support.x509_certificates import certificate
@@ -33,7 +33,7 @@ def quiet():
 
 
 def new_sim(replicas: int = 3) -> Sim:
-    return Sim(replicas, spec={"tls": {"secretName": "mine"}})
+    return OpenSim(replicas, spec={"tls": {"secretName": "mine"}})
 
 
 def put(sim: Sim, leaf: KeyPair, ca: KeyPair, *intermediates: KeyPair) -> str:

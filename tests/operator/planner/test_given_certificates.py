@@ -9,7 +9,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from tests.operator.controller.support import HOSTS, authority, condition_text, give, shown
-from tests.operator.fake.cluster import Sim
+from tests.operator.fake.cluster import OpenSim
 from tests.operator.fake.http_api_server import kubeconfig
 from tests.support.openssl_certificates import openssl, plain_ca, signed
 
@@ -21,7 +21,7 @@ ENCRYPT = "pkey -in m1.key -aes128 -passout pass:secret"
 
 @pytest.mark.slow
 async def test_an_unusable_secret_is_reported_and_members_keep_their_certificate(tmp_path: Path) -> None:
-    sim = Sim(3, spec={"tls": {"secretName": "mine"}})
+    sim = OpenSim(3, spec={"tls": {"secretName": "mine"}})
     mine = authority(sim)
     first = give(sim, mine, HOSTS)
     reconciler = await sim.run(40)
@@ -49,7 +49,7 @@ async def test_an_unusable_secret_is_reported_and_members_keep_their_certificate
 @pytest.mark.slow
 @pytest.mark.parametrize(("replicas", "usable"), [(1, True), (3, False)])
 async def test_only_a_single_member_can_use_a_server_only_certificate(replicas: int, usable: bool) -> None:
-    sim = Sim(replicas, spec={"tls": {"secretName": "mine"}})
+    sim = OpenSim(replicas, spec={"tls": {"secretName": "mine"}})
     mine = authority(sim)
     pair = issue(mine, "server", HOSTS, sim.wall(), 90)
     both = x509.load_pem_x509_certificate(pair.certificate)

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from tests.operator.builders import NOW, UID, configuration, member, member_status, node_id, pod, volume, world
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim, Sim
 from tests.operator.planner.support import condition_of, decide, healthy, ids, reason, voters
 
 from oarlock.wire.admin_models import State
@@ -278,7 +278,7 @@ def test_node_that_hosts_enough_members_to_break_the_quorum_is_reported(nodes: s
 
 
 async def bootstrapped() -> Sim:
-    sim = Sim(3)
+    sim = OpenSim(3)
     sim.add_node("spare")
     await sim.run(40)
     healthy(sim)

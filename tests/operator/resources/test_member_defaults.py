@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from tests.operator.controller.support import disruptions, progressing
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim, Sim
 from tests.operator.resources.support import pods
 
 from oarlock_operator import names
@@ -22,7 +22,7 @@ async def created_without_defaults() -> Sim:
     async def no_defaults(*_: Any) -> str:
         return ""
 
-    sim = Sim(3, spec={"image": "a:1"})
+    sim = OpenSim(3, spec={"image": "a:1"})
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(observer, "choose_defaults", no_defaults)
         patch.setattr(names, "UNPRUNED", {})
@@ -35,7 +35,7 @@ def resources(sim: Sim) -> list[Manifest | None]:
 
 
 async def test_a_new_cluster_gets_default_requests_unless_its_spec_has_resources() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     reconciler = await sim.run(30)
     assert (resources(sim), disruptions(sim)) == ([DEFAULT] * 3, [])
     for asked in ({"limits": {"memory": "100Mi"}}, {}):
@@ -59,7 +59,7 @@ async def test_an_upgrade_adds_no_requests() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("new", [True, False], ids=["new", "existing"])
 async def test_objects_that_are_created_again_keep_the_resources(new: bool) -> None:
-    sim = Sim(3, spec={"image": "a:1"}) if new else await created_without_defaults()
+    sim = OpenSim(3, spec={"image": "a:1"}) if new else await created_without_defaults()
     reconciler = await sim.run(60)
     expected, running = [DEFAULT if new else None] * 3, pods(sim)
     first = sim.objects[("StatefulSet", NAME)]["metadata"]["uid"]
@@ -75,7 +75,7 @@ async def test_objects_that_are_created_again_keep_the_resources(new: bool) -> N
 
 
 async def test_a_damaged_record_on_one_claim_is_ignored() -> None:
-    sim = Sim(3)
+    sim = OpenSim(3)
     await (await sim.run(30)).close()
     sim.delete_cluster()
     claim = sim.objects[("PersistentVolumeClaim", names.claim(NAME, 0))]

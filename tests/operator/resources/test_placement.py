@@ -6,7 +6,7 @@ import pytest
 from tests.operator.builders import world
 from tests.operator.controller.support import disruptions
 from tests.operator.fake.api_server import FakeKube
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim
 
 from oarlock_operator.api.pod import PodSettings
 from oarlock_operator.k8s.client import KubeError
@@ -50,7 +50,7 @@ def test_required_rules_of_the_user_keep_the_default():
 
 
 async def test_new_cluster_prefers_different_zones():
-    sim = Sim(3)
+    sim = OpenSim(3)
     await sim.run(20)
     assert (affinities(sim), disruptions(sim)) == ([{"podAntiAffinity": SPREAD}] * 3, [])
 
@@ -63,7 +63,7 @@ async def test_cluster_that_was_created_without_the_preference_never_restarts_fo
             raise KubeError(403, "anti-affinity requires a larger CPU request")
         return await create(self, manifest, **options)
 
-    sim = Sim(3)
+    sim = OpenSim(3)
     with monkeypatch.context() as patch:
         patch.setattr(FakeKube, "create", reject_affinity)
         operator = await sim.run(20)

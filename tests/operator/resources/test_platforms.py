@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim
 from tests.operator.resources.support import cluster
 
 from oarlock_operator import names
@@ -42,7 +42,7 @@ def test_each_kind_of_service_can_declare_its_own_protocol() -> None:
 
 
 async def test_the_client_service_follows_a_change_to_tls() -> None:
-    sim = Sim(1)
+    sim = OpenSim(1)
     reconciler = await sim.run(20)
     sim.edit(tls={})
     await sim.run(2, reconciler)
@@ -52,7 +52,7 @@ async def test_the_client_service_follows_a_change_to_tls() -> None:
 
 
 async def test_argo_cd_may_prune_nothing_that_has_its_tracking_label() -> None:
-    sim = Sim(1, spec={"tls": {}, "auth": {}, "service": {"perPod": {}}})
+    sim = OpenSim(1, spec={"tls": {}, "auth": {}, "service": {"perPod": {}}})
     await sim.run(30)
     tracked = [one for one in sim.objects.values() if "app.kubernetes.io/instance" in one["metadata"].get("labels", {})]
     assert {one["kind"] for one in tracked} >= {"PersistentVolumeClaim", "Pod", "Secret", "Service", "StatefulSet"}

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from tests.operator.builders import world
 from tests.operator.controller.support import disruptions, progressing, running, status
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim, Sim
 from tests.operator.resources.support import cluster, pods
 
 from oarlock_operator import names
@@ -99,7 +99,7 @@ async def test_template_whose_pods_are_rejected_is_reported_and_restarts_no_pod(
 @pytest.mark.parametrize(("limit", "refused"), [("3", False), ("6", False), ("5", True)])
 async def test_full_quota_is_accepted_if_the_new_pods_fit_in_place_of_the_old_pods(limit: str, refused: bool) -> None:
     """Three pods with a CPU each, in a quota of so many; at 3, the new ones ask for as much, else for two."""
-    sim = Sim(3, spec={"resources": {"requests": {"cpu": "1"}}})
+    sim = OpenSim(3, spec={"resources": {"requests": {"cpu": "1"}}})
     reconciler = await sim.run(30)
     assert reconciler._observer._reusable is not None
     cpu = "1" if limit == "3" else "2000m"
@@ -139,7 +139,7 @@ async def test_service_changes_restart_no_pod() -> None:
 
 @pytest.mark.long
 async def test_per_pod_services_follow_scaling_and_survive_hibernation() -> None:
-    sim = Sim(3, spec={"service": {"perPod": {}}})
+    sim = OpenSim(3, spec={"service": {"perPod": {}}})
     reconciler = await sim.run(30)
     for size in (5, 1):
         sim.scale(size)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import re
 
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim, Sim
 
 from oarlock.base.times import format_time
 from oarlock.cluster.timelines import timeline_name
@@ -22,7 +22,7 @@ FAILED_UPLOAD = {"problem": "StorageFailed", "message": "An upload timed out.", 
 COLUMNS = build_cluster_definition()["spec"]["versions"][0]["additionalPrinterColumns"]
 
 
-class Observed(Sim):
+class Observed(OpenSim):
     """A cluster with an archive, and what a user sees of it."""
 
     async def start(self) -> Observed:
@@ -73,7 +73,7 @@ class Observed(Sim):
         return self.rng_of_faults.randrange(self.replicas)
 
 
-class MachineSim(Sim):
+class MachineSim(OpenSim):
     """Version 1 of a state machine is active. Members with the image `a:2` also report `upgrade`."""
 
     def __init__(self, replicas: int = 1) -> None:

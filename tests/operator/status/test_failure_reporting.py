@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from tests.operator.controller.recovery_support import ask
-from tests.operator.fake.cluster import NAME, NAMESPACE, Sim
+from tests.operator.fake.cluster import NAME, NAMESPACE, OpenSim, Sim
 from tests.operator.planner.support import condition_of
 from tests.operator.status.support import outcome
 
@@ -29,7 +29,7 @@ ACTIONS = (*typing.get_args(actions.Action), actions.TakeSnapshot, actions.Recon
 
 
 async def running(replicas: int = 1) -> tuple[Sim, Reconciler]:
-    sim = Sim(replicas)
+    sim = OpenSim(replicas)
     operator = await sim.run(10 + 2 * replicas)
     assert condition_of(sim, "Progressing").reason == "Idle"
     return sim, operator
@@ -103,7 +103,7 @@ async def test_an_exception_in_a_write_leaves_the_other_conditions(monkeypatch: 
 
 
 async def test_a_rejection_backs_off_although_its_text_changes(monkeypatch: pytest.MonkeyPatch) -> None:
-    sim, requests = Sim(1), itertools.count()
+    sim, requests = OpenSim(1), itertools.count()
 
     def reject(*_: object) -> None:
         raise KubeError(400, f"the webhook denied request {next(requests)}")
@@ -244,7 +244,7 @@ async def test_a_write_that_is_always_undone_backs_off_and_is_reported(services:
 
 
 async def test_pods_that_the_statefulset_cannot_create_are_reported() -> None:
-    sim = Sim(1, spec={"pod": {"priorityClassName": "missing"}})
+    sim = OpenSim(1, spec={"pod": {"priorityClassName": "missing"}})
     why = 'pods "demo-0" is forbidden: no PriorityClass with name missing was found'
     operator = await sim.run(2)
     involved = {"kind": "StatefulSet", "name": NAME, "uid": sim.objects["StatefulSet", NAME]["metadata"]["uid"]}
@@ -293,7 +293,7 @@ async def test_a_retained_volume_is_ignored_until_it_is_used_again(with_the_scal
 
 @pytest.mark.slow
 async def test_no_message_contains_the_name_of_an_action() -> None:
-    sim, messages = Sim(3), set()
+    sim, messages = OpenSim(3), set()
 
     def collect(_: str) -> None:
         for one in sim.objects[names.KIND, NAME]["status"].get("conditions", ()):

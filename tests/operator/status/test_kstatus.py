@@ -12,7 +12,7 @@ from tests.operator import status_oracles
 from tests.operator.backups.support import BACKUP, HOURLY, finish, hours, kubernetes, live
 from tests.operator.controller.support import HOSTS, AuthSim, authority, condition_text, give, status
 from tests.operator.fake import controllers
-from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, InvariantViolation, Sim
+from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, InvariantViolation, OpenSim, Sim
 from tests.operator.oracles import OperatorView
 from tests.operator.status.support import MachineSim, exported, outcome, outcome_of, stored, wait_for_result
 
@@ -41,7 +41,7 @@ async def installed(sim: Sim, limiter: RolloutLimiter | None = None) -> Reconcil
 @pytest.mark.parametrize("seed", range(3))
 async def test_random_changes_become_current_only_when_in_effect(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The StatefulSet controller lags, and some changes arrive before the previous change has finished."""
-    rng, sim, controller = random.Random(seed), Sim(1, spec={"image": "a:1"}), controllers.statefulset
+    rng, sim, controller = random.Random(seed), OpenSim(1, spec={"image": "a:1"}), controllers.statefulset
     monkeypatch.setattr(controllers, "statefulset", lambda *args: rng.random() < 0.5 and controller(*args))
     operator = await installed(sim)
     for field in rng.sample([*CHANGES] * 2, 8):
@@ -60,7 +60,7 @@ async def test_install_with_authentication_is_current_only_once_tokens_are_requi
 
 
 async def test_change_of_a_child_object_is_not_current_until_it_is_written() -> None:
-    sim = Sim(1)
+    sim = OpenSim(1)
     operator = await installed(sim)
     del sim.objects["Service", NAME]
     await sim.run(1, operator)
@@ -68,7 +68,7 @@ async def test_change_of_a_child_object_is_not_current_until_it_is_written() -> 
 
 
 async def test_new_certificate_is_not_current_until_the_members_load_it() -> None:
-    sim = Sim(1, spec={"tls": {"mode": "Required", "secretName": "mine"}})
+    sim = OpenSim(1, spec={"tls": {"mode": "Required", "secretName": "mine"}})
     operator, ca = await sim.run(3), authority(sim)
     assert outcome(sim).startswith("Reconciling"), "an issuer may still create the Secret"
     give(sim, ca, HOSTS)
@@ -92,7 +92,7 @@ async def test_new_certificate_is_not_current_until_the_members_load_it() -> Non
     ],
 )
 async def test_failed_change_is_stalled_and_its_rollback_succeeds(change: dict[str, Any], reason: str) -> None:
-    sim = Sim(1)
+    sim = OpenSim(1)
     sim.down.add("demo-1")
     operator, before = await installed(sim), sim.objects[names.KIND, NAME]["spec"]
     sim.edit(**change)
@@ -105,7 +105,7 @@ async def test_failed_change_is_stalled_and_its_rollback_succeeds(change: dict[s
 
 
 async def test_new_generation_gets_a_new_grace_period() -> None:
-    sim = Sim(1)
+    sim = OpenSim(1)
     operator = await installed(sim)
     for image in ("a:2", "a:3"):
         sim.edit(image=image, pod={"priorityClassName": "missing"})
@@ -115,7 +115,7 @@ async def test_new_generation_gets_a_new_grace_period() -> None:
 
 
 async def test_unreadable_spec_is_stalled_and_keeps_the_rest_of_the_status() -> None:
-    sim = Sim(1)
+    sim = OpenSim(1)
     operator = await installed(sim)
     sim.edit(replicas=-1)
     with pytest.raises(ValidationError):
@@ -127,7 +127,7 @@ async def test_unreadable_spec_is_stalled_and_keeps_the_rest_of_the_status() -> 
 
 
 async def test_queued_rolling_update_never_stalls() -> None:
-    sim, limiter = Sim(1), RolloutLimiter(1)
+    sim, limiter = OpenSim(1), RolloutLimiter(1)
     operator = await installed(sim, limiter)
     limiter.hold("another cluster", Claim("shop/db"))
     sim.edit(image="a:2")
@@ -209,7 +209,9 @@ async def test_only_a_failing_migration_stalls_the_cluster() -> None:
 def test_oracle_rejects_an_early_verdict(stalled: str, violation: str) -> None:
     conditions = [{"type": "Stalled", "status": stalled, "reason": "Stuck"}]
     with pytest.raises(InvariantViolation, match=violation):
-        status_oracles.check_status(OperatorView(Sim(1).objects), {"observedGeneration": 1, "conditions": conditions})
+        status_oracles.check_status(
+            OperatorView(OpenSim(1).objects), {"observedGeneration": 1, "conditions": conditions}
+        )
 
 
 async def user_outcome(sim: AuthSim) -> str:

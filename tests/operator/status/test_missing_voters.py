@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.operator.controller.recovery_support import ask, bootstrap_record, voters
-from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.cluster import NAME, OpenSim, Sim
 from tests.operator.planner.support import condition_of, healthy
 
 from oarlock_operator import names
@@ -12,7 +12,7 @@ from oarlock_operator.controller.reconcile import Reconciler
 
 
 async def recover(*, keeps_request: bool = True) -> tuple[Sim, Reconciler]:
-    sim = Sim(3)
+    sim = OpenSim(3)
     sim.one_pod_per_node = True
     operator = await sim.run(15)
     sim.empty_disk(1)
@@ -87,7 +87,7 @@ async def test_cluster_is_recovered_from_its_learner() -> None:
 
 
 async def grow_in_one_zone(nodes: int, *, network_disks: bool = False) -> tuple[Sim, Reconciler]:
-    sim = Sim(1, nodes=0)
+    sim = OpenSim(1, nodes=0)
     sim.one_pod_per_node, sim.network_disks = True, network_disks
     for number in range(nodes):
         sim.add_node(f"node-{number}", "zone")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.operator.controller.support import condition_text
-from tests.operator.fake.cluster import Sim
+from tests.operator.fake.cluster import OpenSim
 from tests.operator.lasting_faults import FAULTS, SICK, fall_sick, grow, healthy_cluster, spec_of
 from tests.operator.status.support import outcome, wait_for_result
 
@@ -60,7 +60,7 @@ async def test_volume_of_a_member_that_is_off_is_not_awaited():
 
 @pytest.mark.parametrize("fault", ["no registry", "crash loop", "isolated"])
 async def test_installation_and_scale_out_wait_for_a_sick_member(fault):
-    new, grown = Sim(3), await healthy_cluster(3)
+    new, grown = OpenSim(3), await healthy_cluster(3)
     FAULTS[fault](new, "demo-2")
     FAULTS[fault](grown, "demo-4")
     grow(grown)

@@ -14,7 +14,7 @@ from collections.abc import Callable
 
 import pytest
 from tests.operator.fake.api_server import FakeKube
-from tests.operator.fake.cluster import NAME, NAMESPACE, Sim
+from tests.operator.fake.cluster import NAME, NAMESPACE, OpenSim
 from tests.operator.fake.controllers import CRASH_OUTPUT
 from tests.operator.oracles import OperatorView
 from tests.operator.status.support import Observed
@@ -183,7 +183,7 @@ async def test_scale_out_that_cannot_finish_counts_as_missing_voters() -> None:
 @pytest.mark.parametrize("claim", ["owner", "label"])
 @pytest.mark.parametrize("secret", [names.admin_secret(NAME), names.client_admin(NAME)])
 async def test_advice_never_deletes_an_object_of_another_cluster(secret: str, claim: str) -> None:
-    sim = Sim(3, spec={"auth": {"enabled": True}})
+    sim = OpenSim(3, spec={"auth": {"enabled": True}})
     meta = {"name": secret, "namespace": NAMESPACE, "annotations": {names.DESIRED_ANNOTATION: "hash"}}
     meta |= (
         {"ownerReferences": [names.owner("other", "uid")]} if claim == "owner" else {"labels": names.labels("other")}
@@ -197,7 +197,7 @@ async def test_advice_never_deletes_an_object_of_another_cluster(secret: str, cl
 
 
 async def test_newer_cluster_leaves_the_secret_name_to_its_neighbor_while_that_secret_is_missing() -> None:
-    sim, newer = Sim(3, spec={"auth": {"enabled": True}}), f"{NAME}-client"
+    sim, newer = OpenSim(3, spec={"auth": {"enabled": True}}), f"{NAME}-client"
     sim.now += 10
     meta = {"name": newer, "namespace": NAMESPACE, "generation": 1}
     uid = sim.put({"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": {}})["metadata"][

@@ -48,6 +48,8 @@ async def restore(
         command = ["cluster", "bootstrap", "--from", file, "--peer", url_of(seed, names.PEER_PORT)]
         command += ["--token-file", f"{secrets}/token", "--request-id", beginning.request_id]
         command += ["--cluster-id", beginning.cluster_id, "--min-voters", beginning.min_voters]
+        command += [] if beginning.authentication else ["--no-auth"]
+        command += [] if seed.host else ["--plaintext"]
         command += ["--prefix", beginning.key_prefix] if beginning.key_prefix else []
         command += ["--keep-tokens"] if beginning.keep_tokens else []
         command += ["--keep-revision"] if beginning.keep_revision else []

@@ -8,15 +8,17 @@ A RaftUser's client certificate has its own certificate token, which is register
 `spec.auth`, the operator only revokes.
 
 The Secret is always written first. In the opposite order, the token would be lost if the operator stopped between
-registering it and storing it. Every reconcile compares the Secrets with the registered tokens. If the operator is
-interrupted, the next reconcile therefore performs the missing steps. This rule requires a leader, but not a fully
-healthy cluster. A token's revocation is therefore not delayed if a member is unreachable or a Pod cannot start.
+registering it and storing it. Only a planned rotation registers first, because clients use the new token as soon as it
+is stored. Every reconcile compares the Secrets with the registered tokens. If the operator is interrupted, the next
+reconcile therefore performs the missing steps. This rule requires a leader, but not a fully healthy cluster. A token's
+revocation is therefore not delayed if a member is unreachable or a Pod cannot start.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
+from oarlock.cluster.versions import OPT_OUT_SINCE
 from oarlock.wire.auth_models import TokenModel
 
 from ... import names
@@ -47,6 +49,7 @@ from ...state.users import (
 )
 from ..actions import IDLE, ReconcileAuth, Wait
 from ..user_certificates import plan_certificate
+from ..user_token_rotation import list_valid_names, plan_rotation
 
 
 def reconcile_auth(world: ObservedState, diagnosis: Diagnosis, wait: Wait) -> ReconcileAuth | Wait | None:
@@ -70,7 +73,7 @@ def list_revocations(world: ObservedState, diagnosis: Diagnosis) -> list[Reconci
     if world.access is None or not may_manage_tokens(world, diagnosis):
         return []
     users = list_accepted_users(world.cluster, world.access)
-    return [ReconcileAuth(*step, IDLE) for step in _plan_revocations(world.cluster, users, world.access)]
+    return [ReconcileAuth(*step, IDLE) for step in _plan_revocations(world, users, world.access)]
 
 
 def may_manage_tokens(world: ObservedState, diagnosis: Diagnosis) -> bool:
@@ -94,7 +97,8 @@ def is_accepted(cluster: Cluster, user: User) -> bool:
 
 def is_registered(user: User, live: Manifest | None, access: ObservedAuth) -> bool:
     """Returns True if the members know the token in the Secret `live`, with the permissions in the user's spec."""
-    token_info, secret = access.tokens.get(user.token_name), token_in(live, user)
+    secret = token_in(live, user)
+    token_info = access.tokens.get(secret.rpartition(".")[0])
     return (
         token_info is not None
         and bool(secret)
@@ -124,10 +128,10 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth
     """Yields the pending authentication steps in order, each with a phrase that says why it is needed."""
     users = list_accepted_users(world.cluster, access)
     if world.cluster.spec.auth is None:
-        yield from _plan_revocations(world.cluster, users, access)
+        yield from _plan_revocations(world, users, access)
         return
     yield from _plan_auth_switch(world, diagnosis, access)
-    yield from _plan_revocations(world.cluster, users, access)
+    yield from _plan_revocations(world, users, access)
     for user in users:
         if user.key not in access.secrets or user.key in access.failures:
             continue
@@ -135,30 +139,37 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth
         if is_name_taken(world.cluster, user, live):
             continue
         certificate, name = plan_certificate(world, user, live), certificate_name_in(world.cluster, user, live)
+        current, *previous = list_valid_names(user, live, world.now)
+        old_token = access.tokens.get(previous[0]) if previous else None
         if isinstance(certificate, NewCertificate) or not is_up_to_date(world, user, live):
             why = f"the Secret of RaftUser {user_name} is missing or outdated"
             yield WriteSecret(user, live, find_reusable_token(live, user), certificate), why
         elif not is_registered(user, live, access):
             yield (
-                IssueToken(user, hash_token(token_in(live, user))),
+                IssueToken(user, current, hash_token(token_in(live, user))),
                 f"the token of RaftUser {user_name} is new or has changed",
             )
         elif name and not is_certificate_registered(user, name, access):
             yield IssueCertificateToken(user, name), f"the certificate of RaftUser {user_name} needs its permissions"
+        elif old_token is not None and old_token.sha256 and not has_same_permissions(user, old_token):
+            yield IssueToken(user, old_token.name, old_token.sha256), f"the permissions of {user_name} have changed"
+        elif rotation := plan_rotation(user, live, world.now):
+            yield rotation, f"RaftUser {user_name} has requested a new token"
 
 
-def _plan_revocations(cluster: Cluster, users: list[User], access: ObservedAuth) -> Iterator[tuple[AuthStep, str]]:
+def _plan_revocations(world: ObservedState, users: list[User], access: ObservedAuth) -> Iterator[tuple[AuthStep, str]]:
     if access.users is not None:
-        desired = {name for user in users for name in _list_kept_tokens(cluster, user, access)} | access.unread
+        desired = {name for user in users for name in _list_kept_tokens(world, user, access)} | access.unread
         for name in sorted(name for name, token in access.tokens.items() if not token.user):  # etcd's users are kept.
             if name.startswith(names.USER_TOKENS) and desired.isdisjoint((name, certificate_prefix_of(name))):
-                yield RevokeToken(name), f"token {name} does not belong to any RaftUser that may access this cluster"
+                yield RevokeToken(name), f"token {name} is not in use by any RaftUser that may access this cluster"
 
 
-def _list_kept_tokens(cluster: Cluster, user: User, access: ObservedAuth) -> Iterator[str]:
+def _list_kept_tokens(world: ObservedState, user: User, access: ObservedAuth) -> Iterator[str]:
     """Yields the names of the user's tokens. If the Secret was not read, a prefix stands for the certificate token."""
+    cluster = world.cluster
     if user.key not in access.secrets:
-        yield user.token_name
+        yield from user.token_names
         if gets_certificate(cluster, user):
             yield user.certificate_prefix
         return
@@ -166,7 +177,7 @@ def _list_kept_tokens(cluster: Cluster, user: User, access: ObservedAuth) -> Ite
     # If the user has no Secret, the token may be that of a deleted user with the same name. With `spec.auth`, a new
     # token replaces it.
     if cluster.spec.auth is not None or not (live is None or is_name_taken(cluster, user, live)):
-        yield user.token_name
+        yield from list_valid_names(user, live, world.now)
     if name := certificate_name_in(cluster, user, live):
         yield name
 
@@ -175,24 +186,30 @@ def _plan_auth_switch(
     world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth
 ) -> Iterator[tuple[AuthStep, str]]:
     """Yields the steps that set up the administrator's token and enable or disable authentication."""
-    cluster, auth, leader = world.cluster, world.cluster.spec.auth, diagnosis.leader
-    on = leader is not None and leader.status is not None and leader.status.access_rights
-    if auth is None or not auth.enabled:
-        if on:
-            yield SetAuth(on=False), "spec.auth.enabled is false"
-        return
-    if is_name_taken(cluster, None, access.admin):
+    assert diagnosis.leader is not None
+    cluster, leading = world.cluster, diagnosis.leader.status
+    assert leading is not None
+    # The members also record an opt-out, so that they stop reporting an open cluster.
+    records_opt_out = leading.cluster_version >= OPT_OUT_SINCE and not leading.auth_opted_out
+    if not cluster.spec.authenticates and (leading.access_rights or records_opt_out):
+        yield SetAuth(on=False), "spec.auth.enabled is false"
+    # An unused Secret is kept up to date too, because commands in the Pods take the endpoint from it.
+    if is_name_taken(cluster, None, access.admin) or (access.admin is None and not cluster.spec.authenticates):
         return
     token = find_reusable_token(access.admin, None)
     if not is_up_to_date(world, None, access.admin):
         name = names.client_admin(cluster.name)
         yield WriteSecret(None, access.admin, token), f"Secret {name} is missing or outdated"
-        return
-    token_info = access.tokens.get(names.ADMIN_TOKEN)
-    if not on:
+    elif cluster.spec.authenticates and not leading.access_rights:
         yield SetAuth(on=True, sha256=hash_token(token)), "spec.auth.enabled is true"
-    elif token_info is None or token_info.sha256 != hash_token(token) or not token_info.admin or token_info.expires_at:
+    elif cluster.spec.authenticates and not is_admin_registered(access):
         yield SetAuth(on=True, sha256=hash_token(token)), "the administrator's token is not registered with the members"
+
+
+def is_admin_registered(access: ObservedAuth) -> bool:
+    """Returns True if the members know the token in the administrator's Secret."""
+    token_info, digest = access.tokens.get(names.ADMIN_TOKEN), hash_token(token_in(access.admin, None))
+    return token_info is not None and token_info.sha256 == digest and token_info.admin and not token_info.expires_at
 
 
 def _report_hidden(cluster: Cluster, access: ObservedAuth) -> Wait | None:
@@ -202,12 +219,13 @@ def _report_hidden(cluster: Cluster, access: ObservedAuth) -> Wait | None:
 
 
 def _report_name_taken(cluster: Cluster, access: ObservedAuth) -> Wait | None:
-    if cluster.spec.auth is None or not cluster.spec.auth.enabled or not is_name_taken(cluster, None, access.admin):
+    if not cluster.spec.authenticates or not is_name_taken(cluster, None, access.admin):
         return None
     key = f"Secret/{names.client_admin(cluster.name)}"
     why = explain_foreign(key, access.admin or {}, cluster, "create one of the two under a different name")
     return Wait(
         "SecretTaken",
-        f"Authentication cannot be enabled, because the administrator token's Secret has a name that is taken. {why}",
+        "The administrator has no token, and authentication cannot be enabled if it is off, because the token's Secret "
+        f"has a name that is taken. {why}",
         blocked=True,
     )

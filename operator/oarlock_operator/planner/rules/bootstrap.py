@@ -5,6 +5,7 @@ disk may still hold a cluster. All of the following must hold in a single reconc
 
 * Every PVC that is named after this cluster belongs to this RaftCluster, not to an earlier one of the same name.
 * The member in every Pod reports Idle, along with the Pod's current UID.
+* Every Pod has the TLS that the spec requires.
 * `status.bootstrap` has been written and read back. It names the seed, which is the first member of the new cluster.
 
 A RaftCluster may be deleted before it has data, and then applied again. The new RaftCluster then finds the PVCs of the
@@ -16,18 +17,25 @@ that the PVC has never held data.
 
 If the seed loses its disk before it responds, it gets a new node ID. The recorded bootstrap request still contains the
 old node ID, so the operator records the seed again.
+
+The bootstrap request itself enables authentication, so the cluster stays closed if the operator stops after it. See
+safety rule 64 (secure defaults).
 """
 
 from __future__ import annotations
 
+from oarlock.cluster.releases import is_previous_release
+from oarlock.version import __version__
 from oarlock.wire.admin_models import State
 
 from ... import names
 from ...api.status import BootstrapStatus
 from ...diagnosis.diagnose import Diagnosis, holds_data, iter_statuses, list_foreign_claims
 from ...diagnosis.pod_diagnostics import explain_unreachable
+from ...diagnosis.tls_migration import find_target_stage
 from ...resources.pvc import is_managed
 from ...state.observed import MemberObservation, ObservedState, Volume
+from ...state.tls_stage import TlsStage
 from ..actions import AdoptVolume, Bootstrap, Decision, RecordVolumeUid, Wait, WriteBootstrap
 
 
@@ -74,7 +82,7 @@ def _explain_not_adoptable(world: ObservedState, volume: Volume) -> str:
         return "is being deleted but is still in use by its Pod"
     if volume.pending:
         return ""  # It was never bound to a volume.
-    if _is_owned_by_predecessor(world, volume):
+    if volume.is_owned_by_predecessor(world.cluster):
         return "will be deleted with the RaftCluster that it was created for"
     if observation is None or observation.status is None:
         return "has no running member that can report its contents"
@@ -85,14 +93,9 @@ def _explain_not_adoptable(world: ObservedState, volume: Volume) -> str:
     return ""
 
 
-def _is_owned_by_predecessor(world: ObservedState, volume: Volume) -> bool:
-    """Returns True if an earlier RaftCluster owns the PVC. Garbage collection will delete such a PVC."""
-    return any(owner["uid"] != world.cluster.uid for owner in volume.owners if owner["kind"] == names.KIND)
-
-
 def list_predecessor_claims(world: ObservedState) -> list[str]:
     """Returns the names of the PVCs that an earlier RaftCluster owns. Garbage collection will delete these PVCs."""
-    return [volume.name for volume in world.volumes if _is_owned_by_predecessor(world, volume)]
+    return [volume.name for volume in world.volumes if volume.is_owned_by_predecessor(world.cluster)]
 
 
 def adopt_unused_volume(world: ObservedState, observation: MemberObservation) -> AdoptVolume | None:
@@ -172,6 +175,19 @@ def _plan_new_cluster(world: ObservedState, bootstrap: BootstrapStatus | None) -
     seed = world.member_at(0)
     if seed is None or seed.status is None:
         return Wait("WaitingForPods", "Waiting for the first member to respond.")
+    spec, is_old = world.cluster.spec, is_previous_release(seed.status.version)
+    restores = spec.bootstrap is not None and spec.bootstrap.restore is not None
+    if spec.authenticates and is_old and not restores:  # The restore Job knows whether the backup has authentication.
+        return Wait(
+            "ImageTooOld",
+            f"The members run Oarlock {seed.status.version}, which cannot create a cluster that requires "
+            f"authentication from the start. Set spec.image to an image of Oarlock {__version__}. Alternatively, set "
+            "spec.auth.enabled to false, and to true once the cluster is available.",
+            blocked=True,
+        )
+    stage = find_target_stage(world)
+    if stage is not TlsStage.PLAIN and (outdated := [pod.name for pod in world.pods if pod.tls_stage is not stage]):
+        return Wait("WaitingForPods", f"Waiting for these Pods to be recreated with TLS: {', '.join(outdated)}.")
     node_id = seed.status.node_id
     if bootstrap is None or bootstrap.node_id != node_id:
         # A node ID has a random suffix for each disk. The request ID thus changes only if the seed gets a new disk.
@@ -183,7 +199,7 @@ def _plan_new_cluster(world: ObservedState, bootstrap: BootstrapStatus | None) -
             min_voters=world.cluster.spec.replicas,
         )
         return WriteBootstrap(desired, world.cluster.resource_version, f"{seed.pod.name} will bootstrap the cluster")
-    if world.cluster.spec.bootstrap is not None and world.cluster.spec.bootstrap.restore is not None:
+    if restores:
         # The backup loop writes this field. The restore Job bootstraps the seed.
         restore_status = world.cluster.status.restore
         if restore_status is not None and restore_status.reason == "RestoreFailed":
@@ -196,7 +212,7 @@ def _plan_new_cluster(world: ObservedState, bootstrap: BootstrapStatus | None) -
             if restore_status is not None and restore_status.message
             else "The cluster is being restored from a backup.",
         )
-    return Bootstrap(seed.pod, bootstrap)
+    return Bootstrap(seed.pod, bootstrap, None if spec.auth is None or is_old else spec.auth.enabled)
 
 
 def record_volume_uid(world: ObservedState, observation: MemberObservation) -> RecordVolumeUid | None:

@@ -1,0 +1,88 @@
+"""Defines a cluster's security settings, and how earlier settings apply where a spec omits them. This module is pure.
+
+An omission never weakens a cluster, because an older manifest, `kubectl replace` or a Helm rollback omits a field
+without anyone's intent. Only protections are carried over. An opt-out applies only while the spec states it, so a
+record can never turn a protection off. See safety rule 64 (secure defaults).
+"""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+from .base import Manifest, Model, ReadOnlyManifest
+from .network_policy import NetworkPolicySettings
+from .spec import Auth, Spec, Tls
+
+_Section = TypeVar("_Section", Tls, NetworkPolicySettings)
+
+
+class Security(Model):
+    """The fields of a spec that protect a cluster."""
+
+    tls: Tls | None = None
+    auth: Auth | None = None
+    network_policy: NetworkPolicySettings | None = None
+
+    @staticmethod
+    def of(spec: Spec) -> Security:
+        return Security(tls=spec.tls, auth=spec.auth, network_policy=spec.network_policy)
+
+    def to_manifest(self) -> Manifest:
+        return self.model_dump(mode="json", by_alias=True, exclude_none=True)
+
+
+def select_protections(settings: Security) -> Security:
+    """Returns the settings without their opt-outs."""
+    tls, auth, policy = settings.tls, settings.auth, settings.network_policy or NetworkPolicySettings()
+    if tls is not None:
+        tls = tls.model_copy(update={"client_ca": tls.enabled_client_ca, "ops_port": tls.ops_port or None})
+    limits = NetworkPolicySettings(clients_from=policy.allowed_clients, metrics_from=policy.allowed_scrapers)
+    return Security(
+        tls=tls if tls is not None and tls.mode != "Off" else None,
+        auth=auth if auth is not None and auth.enabled else None,
+        network_policy=limits if limits != NetworkPolicySettings() else None,
+    )
+
+
+def fill_omitted(stated: Security, earlier: Security) -> Security:
+    """Returns the stated settings, with the protections of `earlier` wherever a field is omitted."""
+    kept = select_protections(earlier)
+    is_tls_off = stated.tls is not None and stated.tls.mode == "Off"
+    return Security(
+        tls=stated.tls if is_tls_off else _fill_section(stated.tls, kept.tls, "client_ca", "ops_port"),
+        auth=stated.auth or kept.auth,
+        network_policy=_fill_section(stated.network_policy, kept.network_policy, "clients_from", "metrics_from"),
+    )
+
+
+def _fill_section(stated: _Section | None, kept: _Section | None, *fields: str) -> _Section | None:
+    if stated is None or kept is None:
+        return stated or kept
+    return stated.model_copy(update={name: getattr(kept, name) for name in fields if getattr(stated, name) is None})
+
+
+def list_filled_fields(stated: Security, effective: Security) -> list[str]:
+    """Returns the paths of the fields that `effective` has although the spec omits them."""
+    sections, paths = stated.to_manifest(), []
+    for name, section in effective.to_manifest().items():
+        paths += [f"{name}.{key}" for key in section if key not in sections[name]] if name in sections else [name]
+    return [f"spec.{path}" for path in paths]
+
+
+def effective_spec(cluster: ReadOnlyManifest) -> Manifest:
+    """Returns the spec of a RaftCluster object, with the protections from its status wherever a field is omitted."""
+    spec = dict(cluster.get("spec") or {})
+    if recorded := (cluster.get("status") or {}).get("security"):
+        stated = Security.model_validate(spec)
+        before, after = stated.to_manifest(), fill_omitted(stated, Security.model_validate(recorded)).to_manifest()
+        spec |= {name: section for name, section in after.items() if section != before.get(name)}
+    return spec
+
+
+def state_explicitly(spec: ReadOnlyManifest, *, authenticates: bool) -> Manifest:
+    """Returns the effective spec of an existing cluster, such that the defaults of a new cluster do not change it.
+
+    Authentication can be enabled although the spec has no `auth`, so `authenticates` must come from the members or from
+    a backup.
+    """
+    return {"tls": {"mode": "Off"}, "auth": {"enabled": authenticates}, **spec}
