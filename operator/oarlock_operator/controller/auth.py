@@ -185,8 +185,11 @@ class AuthReconciler:
                 # A new token satisfies a pending request for a rotation, and ends the overlap of an earlier one.
                 request = {names.ROTATE_ANNOTATION: user.rotation_request} if user and user.rotation_request else {}
                 rotation = read_rotation(live) if token else request
-                desired = build_secret(world, user, token or generate_token(user), pair, rotation)
+                stored = token or generate_token(user)
+                desired = build_secret(world, user, stored, pair, rotation)
                 await self._write_secret(desired, live, world.cluster)
+                if user is not None and not token:  # A Pod that waits for this Secret starts now.
+                    await self._members.issue(endpoint, _build_request(user, user.token_name, hash_token(stored)))
                 return f"wrote Secret {desired['metadata']['namespace']}/{desired['metadata']['name']}: {action.why}"
             case SetAuth(on=on, sha256=sha256):
                 await self._members.switch(

@@ -135,7 +135,7 @@ async def _add_protections(kube: Kube, world: ObservedState) -> ObservedState:
 
 async def _lacks_client_admin(kube: Kube, world: ObservedState) -> bool:
     cluster = world.cluster
-    if not cluster.spec.authenticates or world.statefulset is not None or world.pods:
+    if not cluster.spec.authenticates or cluster.spec.hibernated or any(pod.started for pod in world.pods):
         return False
     return await kube.get("v1", "Secret", cluster.namespace, names.client_admin(cluster.name)) is None
 

@@ -235,7 +235,7 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSte
         live = world.children.get(key)
         if key not in others and _needs_apply(live, manifest):
             yield from _apply_if_changed(services.reset_ip_families(manifest, live), live)
-    if f"StatefulSet/{cluster.name}" not in others and not awaits_ca:
+    if f"StatefulSet/{cluster.name}" not in others and not (awaits_ca and world.statefulset is None):
         yield from _plan_statefulset(world, diagnosis, hibernated_replicas)
     yield from _restart_copied_pods(world, copies.list_foreign_pods(world))
     yield from _delete_unused_services(world)

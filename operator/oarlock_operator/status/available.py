@@ -26,7 +26,7 @@ from ..planner.actions import Decision, Wait
 from ..planner.children import explain_name_conflicts
 from ..planner.rules import wait_for_detach
 from ..planner.rules.auth import is_admin_registered
-from ..resources.client_secrets import is_up_to_date
+from ..resources.client_secrets import is_name_taken
 from ..state.disk_evidence import ONLY_CORRUPT_DATA, has_only_corrupt_data
 from ..state.observed import ObservedState, voters_of
 from .verdicts import HIBERNATED, Verdict, describe_commit_stall, describe_full_disks, describe_partial_failures, join
@@ -68,6 +68,8 @@ def _with_leader(world: ObservedState, diagnosis: Diagnosis, decision: Decision)
         return Verdict(False, problems.DISK_FULL.reasons[0], join(effect, describe_full_disks(world, diagnosis)))
     if why := describe_commit_stall(world, diagnosis):
         return Verdict(False, problems.COMMIT_STALLED.reasons[0], why)
+    if _awaits_credentials(world):
+        return Verdict(False, "AwaitingCredentials", "The administrator's token is being registered with the members.")
     if not any(pod.ready for pod in world.pods):
         causes = describe_unready(world, [pod for pod in world.pods if pod.is_overdue(world.now)])
         summary = f"{leader.pod.name} is the leader, but no Pod is Ready for clients{'' if causes else ' yet'}."
@@ -75,20 +77,17 @@ def _with_leader(world: ObservedState, diagnosis: Diagnosis, decision: Decision)
     if f"Service/{world.cluster.name}" not in world.children:
         remedy = "Resume the operator to recreate it." if world.cluster.paused else "The operator tries to recreate it."
         return Verdict(False, "ServiceMissing", f"Clients cannot connect, because the Service is missing. {remedy}")
-    if _awaits_credentials(world):
-        return Verdict(False, "AwaitingCredentials", "The administrator's token is being registered with the members.")
     return Verdict(True, "QuorumHealthy", f"{leader.pod.name} is the leader and has a quorum.")
 
 
 def _awaits_credentials(world: ObservedState) -> bool:
-    """A Secret that cannot be written, or that is replaced later, does not make a working cluster unavailable."""
-    cluster, access = world.cluster, world.access
-    was_available = any((one.type, one.status) == ("Available", "True") for one in cluster.status.conditions)
-    if was_available or not cluster.spec.authenticates or cluster.paused or cluster.deleting:
+    """Only the first availability waits, so a Secret that is replaced later does not make a cluster unavailable."""
+    cluster, access, bootstrap = world.cluster, world.access, world.cluster.status.bootstrap
+    before = next((one.reason for one in cluster.status.conditions if one.type == "Available"), "")
+    is_first = bootstrap is None or not bootstrap.cluster_id or before in ("WaitingForVoters", "AwaitingCredentials")
+    if not is_first or not cluster.spec.authenticates or cluster.paused or cluster.deleting:
         return False
-    if access is None:  # The tokens are read once the bootstrap or the adoption is recorded.
-        return cluster.status.bootstrap is None or not cluster.status.bootstrap.cluster_id
-    return is_up_to_date(world, None, access.admin) and not is_admin_registered(access)
+    return access is None or not (is_admin_registered(access) or is_name_taken(cluster, None, access.admin))
 
 
 def _leader_unreachable(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Verdict | None:

@@ -24,7 +24,7 @@ safety rule 64 (secure defaults).
 
 from __future__ import annotations
 
-from oarlock.cluster.releases import is_previous_release
+from oarlock.cluster.releases import is_before_previous_release, is_previous_release
 from oarlock.version import __version__
 from oarlock.wire.admin_models import State
 
@@ -175,12 +175,13 @@ def _plan_new_cluster(world: ObservedState, bootstrap: BootstrapStatus | None) -
     seed = world.member_at(0)
     if seed is None or seed.status is None:
         return Wait("WaitingForPods", "Waiting for the first member to respond.")
-    spec, is_old = world.cluster.spec, is_previous_release(seed.status.version)
+    spec, release = world.cluster.spec, seed.status.version
+    is_old = is_previous_release(release) or is_before_previous_release(release)
     restores = spec.bootstrap is not None and spec.bootstrap.restore is not None
     if spec.authenticates and is_old and not restores:  # The restore Job knows whether the backup has authentication.
         return Wait(
             "ImageTooOld",
-            f"The members run Oarlock {seed.status.version}, which cannot create a cluster that requires "
+            f"The members run Oarlock {release}, which cannot create a cluster that requires "
             f"authentication from the start. Set spec.image to an image of Oarlock {__version__}. Alternatively, set "
             "spec.auth.enabled to false, and to true once the cluster is available.",
             blocked=True,
