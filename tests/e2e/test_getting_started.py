@@ -39,9 +39,11 @@ def test_tutorial_creates_uses_scales_and_deletes_a_cluster(installed: Kubernete
     try:
         assert "LEADER" in follow("Create a cluster")
         assert "hello" in follow("Write a key")
+        follow("Connect an application")
+        assert run("kubectl exec three-0 -- oarlock get app/greeting").strip() == "hello"
         assert "three-4" in follow("Scale the cluster")
         assert "nightly created" in follow("Back up every night")
         follow("Delete the cluster")
         assert "data-three-0" in run("kubectl get pvc"), "the tutorial says that the volumes are kept"
     finally:
-        run("kubectl delete raftbackupschedules,raftclusters,pvc --all --wait=false")
+        run("kubectl delete deployments,raftusers,raftbackupschedules,raftclusters,pvc --all --wait=false")
