@@ -20,11 +20,12 @@ class Case:
     value: Any
     given: Manifest = field(default_factory=dict)  # fields that are set during the whole test, by path
     reported: str = ""  # the condition reason that reports a lasting effect
+    undo: Manifest = field(default_factory=dict)  # the fields that remove a protection, which an omission would keep
 
     def specs(self, path: str, base: Manifest) -> tuple[Manifest, Manifest]:
         """Returns the spec without the field and with it. A required field changes from its given value instead."""
         before = _set_fields(base, self.given)
-        return before, _set_fields(before, {path: self.value})
+        return _set_fields(before, self.undo), _set_fields(before, {path: self.value})
 
 
 def _set_fields(spec: Manifest, fields: Manifest) -> Manifest:
@@ -48,7 +49,8 @@ def _cases(values: Manifest, prefix: str = "", given: Manifest | None = None) ->
     for path, value in values.items():
         case = value if isinstance(value, Case) else Case(value)
         own = {prefix + key: item for key, item in case.given.items()}
-        cases[prefix + path] = Case(case.value, (given or {}) | own, case.reported)
+        undo = {prefix + key: item for key, item in case.undo.items()}
+        cases[prefix + path] = Case(case.value, (given or {}) | own, case.reported, undo)
     return cases
 
 
@@ -98,6 +100,7 @@ DESTINATION |= _cases(S3, "s3.", {"s3": BUCKET})
 AZURE = {"account": "other", "container": "other", "prefix": "raft", "credentialsSecretName": "azure"}
 AZURE |= {"endpoint": "https://other.blob.core.usgovcloudapi.net"}
 DESTINATION |= _cases(AZURE, "azure.", {"azure": {"account": "company", "container": "backups"}})
+EVERYONE = [{"everyone": True}]
 ACCOUNT = {"serviceAccountName": Case("writer", CLAIM)}
 
 # The API server adds defaults to the objects that these fields change, so tests/apiserver repeats their cases.
@@ -107,15 +110,18 @@ CHILDREN = {
     **_cases(SERVICE, "service."),
     **_cases(SERVICE, "service.perPod.", {"service.perPod": {}}),
     "service.perPod.type": Case("NodePort"),
-    **_cases({"enabled": False, "clientsFrom": [{"podSelector": {}}], "metricsFrom": []}, "networkPolicy."),
+    "networkPolicy.enabled": Case(False),
+    "networkPolicy.clientsFrom": Case([{"podSelector": {}}], undo={"networkPolicy.clientsFrom": EVERYONE}),
+    "networkPolicy.metricsFrom": Case([], undo={"networkPolicy.metricsFrom": EVERYONE}),
 }
 TLS = {
     "secretName": "mine",
     "alternativeNames": ["db.example.com"],
-    "opsPort": True,
+    "opsPort": Case(True, undo={"opsPort": False}),
     "userCertificates": True,
-    "clientCA.secretName": "clients",
-    "clientCA.configMapName": "clients",
+    "clientCA.secretName": Case("clients", undo={"clientCA.enabled": False}),
+    "clientCA.configMapName": Case("clients", undo={"clientCA.enabled": False}),
+    "clientCA.enabled": Case(False, {"clientCA.configMapName": "clients"}),
     "clientCA.key": Case("other.crt", {"clientCA.configMapName": "clients"}),
 }
 ARCHIVE_OPTIONS = {
@@ -132,7 +138,7 @@ CLUSTER = (
     | _cases(
         {
             **extreme_settings("minimum"),
-            **_cases(TLS, "tls.", {"tls": {}, "auth": {}}),
+            **_cases(TLS, "tls.", {"tls.mode": "Required", "auth.enabled": True}),
             "tls.mode": "Required",
             "replicas": 2,
             "hibernated": True,
@@ -147,8 +153,8 @@ CLUSTER = (
             "storage.retention.whenScaled": "Delete",
             "snapshots.entries": 100,
             "snapshots.intervalSeconds": 30,
-            "auth.enabled": Case(True, reported="AuthLeftEnabled"),
-            "auth.userNamespaces": Case(["shop"], {"auth": {}}),
+            "auth.enabled": Case(False, {"auth.enabled": True}),
+            "auth.userNamespaces": Case(["shop"], {"auth.enabled": True}),
         }
     )
 )

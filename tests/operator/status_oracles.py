@@ -16,7 +16,7 @@ from oarlock.tls import certificate_infos
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.api.spec import Spec
-from oarlock_operator.state.tls_stage import stage_of_spec, stage_of_template
+from oarlock_operator.state.tls_stage import TlsStage, stage_of_spec, stage_of_template
 
 if TYPE_CHECKING:
     from tests.operator.oracles import OperatorView
@@ -116,5 +116,5 @@ def _has_requested_template(pod: Manifest, spec: Spec, statefulset: Manifest, im
         and not images.isdisjoint(
             (None, *(container["image"].removeprefix(MIRROR) for container in pod["spec"]["containers"]))
         )
-        and stage_of_template(pod) is stage_of_spec(spec.tls)
+        and stage_of_template(pod) in ({stage_of_spec(spec.tls)} if spec.tls else set(TlsStage) - {TlsStage.BOTH})
     )

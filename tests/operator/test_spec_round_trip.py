@@ -18,6 +18,7 @@ from tests.operator import spec_cases as cases
 from tests.operator.backups.support import BOOTSTRAPPED, CLUSTER, kubernetes, settled
 from tests.operator.controller.support import HOSTS, AuthSim, authority, give, status
 from tests.operator.fake.backups import BackupSim
+from tests.operator.fake.cluster import OPT_OUTS
 from tests.operator.fuzzer import quiet_logs
 
 from oarlock.tls import certificate_infos
@@ -157,7 +158,8 @@ async def test_cluster_field(path: str) -> None:
         await sim.apply(CLUSTER, spec)
         return {"probe": await PROBES[path](sim) if path in PROBES else None} | sim.describe()
 
-    await check_round_trip(path, cases.CLUSTER[path], {} if path == "replicas" else {"replicas": 1}, observe)
+    base = OPT_OUTS | ({} if path == "replicas" else {"replicas": 1})
+    await check_round_trip(path, cases.CLUSTER[path], base, observe)
 
 
 @pytest.mark.parametrize("path", cases.USER)

@@ -72,6 +72,13 @@ async def running(size: int, image: str = "a:1") -> tuple[Sim, Reconciler]:
     return sim, reconciler
 
 
+def erase_records(sim: Sim) -> None:
+    """Removes the records of the protections, which an operator of release 0.7 does not write."""
+    sim.objects.get((names.KIND, NAME), {}).get("status", {}).pop("security", None)
+    for claim in sim.seen_all("PersistentVolumeClaim"):
+        del claim["metadata"]["annotations"][names.SECURITY_ANNOTATION]
+
+
 ADMIN = ("Secret", names.client_admin(NAME))
 
 

@@ -1,9 +1,9 @@
-"""Tests a cluster whose `spec.auth` was removed, as by `helm rollback`."""
+"""Tests a cluster whose `spec.auth` was removed under an operator of release 0.7, which kept no record of it."""
 
 from __future__ import annotations
 
 import pytest
-from tests.operator.controller.support import AuthSim, condition_text
+from tests.operator.controller.support import AuthSim, condition_text, erase_records
 from tests.operator.fake.cluster import NAME, FakeKube
 
 from oarlock_operator import names
@@ -18,6 +18,7 @@ async def rolled_back(enabled: bool = True) -> tuple[AuthSim, Reconciler]:
     sim.add_user("jobs", "team", read=["b/"])
     operator = await sim.run(20)
     sim.edit(auth=None)
+    erase_records(sim)
     await sim.run(3, operator)
     return sim, operator
 
@@ -62,6 +63,7 @@ async def test_rejected_request_does_not_postpone_a_revocation(request_name, mon
 
     monkeypatch.setattr(FakeKube, request_name, reject)
     sim.edit(image="a:2", auth=None)
+    erase_records(sim)
     await sim.run(10, operator)
     assert rejected
     assert sim.auth_state.authenticate(web)
@@ -110,9 +112,11 @@ async def test_status_and_one_event_report_that_authentication_is_still_enabled(
 
 
 async def test_authentication_that_was_enabled_by_hand_is_not_reported() -> None:
-    sim = AuthSim(1)
+    sim = AuthSim(1, enabled=False)
+    operator = await sim.run(14)
     sim.edit(auth=None)
     sim.auth_state.on = True
-    await sim.run(14)
+    sim.asked.clear()
+    await sim.run(3, operator)
     assert condition_text(sim, "Degraded").startswith("False AllHealthy")
     assert ("list", names.USER_KIND, "") not in sim.asked
