@@ -223,7 +223,8 @@ def test_no_children_are_created_while_the_cluster_is_being_deleted() -> None:
 
 
 def claim(size: str = "1Gi", *, owned: bool = False, phase: str = "Bound", **changes: Any) -> Any:
-    meta: Manifest = {"name": "data-demo-0", "uid": "volume-0", "annotations": dict(names.UNPRUNED)}
+    annotations = names.UNPRUNED | {names.SECURITY_ANNOTATION: "{}"}
+    meta: Manifest = {"name": "data-demo-0", "uid": "volume-0", "annotations": annotations}
     if owned:
         meta["ownerReferences"] = [names.owner(NAME, UID, controller=False)]
     manifest = {"metadata": meta, "spec": {"resources": {"requests": {"storage": size}}}, "status": {"phase": phase}}

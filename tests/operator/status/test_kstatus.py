@@ -227,10 +227,8 @@ async def test_user_waits_for_its_cluster_and_fails_with_it() -> None:
         assert await user_outcome(sim) == "Reconciling ClusterNotFound"
         sim.now += 3600
     sim.make_cluster(1, {"image": "bad:1"})
-    assert await user_outcome(sim) == "Reconciling AuthNotConfigured"
-    sim.now += 60
-    assert await user_outcome(sim) == "Stalled AuthNotConfigured"
-    sim.edit(auth={})
+    sim.edit(auth=None)  # The operator is about to add the default.
+    assert await user_outcome(sim) == "Reconciling TokenPending"
     assert await wait_for_result(sim, sim.reconciler(), 60) == "Stalled Stuck"
     assert await user_outcome(sim) == "Stalled ClusterStalled"
     sim.edit(image="a:1")
