@@ -26,7 +26,7 @@ from oarlock.api.http.asgi import (
     respond,
     respond_problem,
 )
-from oarlock.api.http.browser_writes import browser_write_error
+from oarlock.api.http.browser_requests import browser_error, may_be_browser
 from oarlock.api.http.errors import ApiError, to_problem
 from oarlock.api.http.request_headers import is_cross_origin, parse_headers
 from oarlock.api.kv.app import RESOURCES, KvApp
@@ -49,11 +49,14 @@ NON_ADMIN_PATHS = (STATUS, "/v1/cluster", OVERVIEW)
 
 
 class ClientApp:
-    """Dispatches each request on the client port to one of the raw ASGI applications or to FastAPI."""
+    """Dispatches each request on the client port to one of the raw ASGI applications or to FastAPI.
 
-    def __init__(self, node: Node, limits: Limits, counts: HttpCounts) -> None:
+    With `is_guarded`, the caller guarantees that a request needs a token even while authentication is disabled.
+    """
+
+    def __init__(self, node: Node, limits: Limits, counts: HttpCounts, *, is_guarded: bool = False) -> None:
         machine = node.machine
-        self._node, self._counts = node, counts
+        self._node, self._counts, self._is_guarded = node, counts, is_guarded
         # A request waits as long for a starting member as for an election, after which its client tries another member.
         self._wait_seconds = min(limits.request_seconds, ReplicaLimits().leaderless_seconds)
         self._raw_app: RawApp
@@ -94,9 +97,9 @@ class ClientApp:
         """Returns True if `serve_fast` can serve this request once its body has arrived."""
         if not self._is_raw_path(scope["raw_path"]) or not self._raw_app.has_fast_path(scope):
             return False
-        for name, _ in scope["headers"]:
-            if name == b"origin":  # Only the ASGI path checks a browser's request.
-                return False
+        # The header cache skips this method, so the result must also hold after authentication has been disabled.
+        if may_be_browser(scope) and browser_error(scope, self._node.settings.client_url, authentication=False):
+            return False
         return self.knows_caller(scope)
 
     def knows_caller(self, scope: Scope) -> bool:
@@ -144,11 +147,11 @@ class ClientApp:
         if not node.clients.is_open:  # This comes first, because the other checks depend on the permissions.
             kind = self._raw_app.kind_of(scope) if self._is_raw_path(scope["raw_path"]) else _kind_of_other(scope)
             await node.clients.wait(kind, self._wait_seconds)
-        requires_token = node.auth.state.on and node.auth.state is not UNKNOWN
+        requires_token = self._is_guarded or (node.auth.state.on and node.auth.state is not UNKNOWN)
         uses_certificates = node.auth.has_client_ca or (node.auth.state.on and scope.get(CERTIFICATE_NAME))
         if uses_certificates and (error := self._certificate_error(scope)) is not None:
             await self._reject(scope, send, error, Code.UNAUTHENTICATED, CERTIFICATE_REQUIRED)
-        elif error := browser_write_error(scope, node.settings.client_url, authentication=requires_token):
+        elif error := browser_error(scope, node.settings.client_url, authentication=requires_token):
             await self._reject(scope, send, error, Code.PERMISSION_DENIED, error.detail)
         elif self._is_raw_path(scope["raw_path"]):
             await self._raw_app(scope, receive, send)
