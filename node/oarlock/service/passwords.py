@@ -51,8 +51,12 @@ def hash_password(password: bytes) -> bytes:
 
 
 def session_token(user: Token | None, password: bytes) -> str | None:
-    """Returns the user's session token, or None for a wrong password. Every failure costs one bcrypt hash."""
-    if user is None or not user.password_hash:
+    """Returns the user's session token, or None for a wrong password. Every failure costs one bcrypt hash.
+
+    The empty password is always wrong, because a script with an unset variable may have set it. bcrypt cannot
+    distinguish it from a password of NUL bytes.
+    """
+    if user is None or not user.password_hash or not password.strip(b"\0"):
         hash_password(password)  # Otherwise the response time would reveal which users exist.
         return None
     if user.digest == NO_SECRET and not bcrypt.checkpw(password, user.password_hash):

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import bcrypt
+import httpx
 import pytest
 from tests.integration.cli.support import Shell
 from tests.integration.support.shared_cluster import SharedCluster, shared_cluster
@@ -189,6 +190,19 @@ def test_passwords_and_hashes_are_validated(single: tuple[SharedCluster, EtcdCli
     admin.call("UserChangePassword", name="hashed")
     for password in ("given", ""):
         assert status_of(admin.call, "Authenticate", name="hashed", password=password) == WRONG_PASSWORD
+
+
+def test_a_login_with_an_empty_password_is_rejected(single: tuple[SharedCluster, EtcdClient]) -> None:
+    shared, admin = single
+    admin.call("UserAdd", name="unset")
+    with httpx.Client(base_url=shared.urls[0], trust_env=False, timeout=60) as http:
+        for password in ("", "\0", "\0" * 72 + "ignored"):
+            assert status_of(admin.call, "Authenticate", name="unset", password=password) == WRONG_PASSWORD
+            gateway = http.post("/v3/auth/authenticate", json={"name": "unset", "password": password})
+            assert (gateway.status_code, gateway.json()["message"]) == (400, WRONG_PASSWORD[1])
+        assert http.get("/v1/status", auth=("unset", "")).status_code == 401
+    admin.call("UserChangePassword", name="unset", password=PASSWORD)
+    assert admin.call("Authenticate", name="unset", password=PASSWORD).token
 
 
 def test_a_burst_of_identical_logins_is_served(single: tuple[SharedCluster, EtcdClient]) -> None:
