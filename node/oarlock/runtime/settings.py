@@ -95,6 +95,7 @@ class NodeSettings:
     request_memory_bytes: int = DEFAULT_REQUEST_MEMORY_BYTES  # the memory budget; see safety rule 53 (fair sharing)
     memory_limit_bytes: int | None = None  # the limit of the container or systemd unit
     unknown_variables: tuple[tuple[str, str], ...] = ()  # ignored environment variables, and the nearest valid names
+    tls_ports: tuple[str, ...] | None = None  # If this is not None, it replaces the record in the identity file.
     tuning: Tuning = field(default_factory=Tuning)
 
     command_timeout_seconds: float = option(

@@ -129,6 +129,9 @@ class Identity(Struct, frozen=True, kw_only=True):
     # The release that created this directory or last served from it (safety rule 34, mixed versions). Releases up to
     # 0.7 ignore this field and may drop it.
     release: str = ""
+    # The ports, "client" and "peer", on which `oarlock serve` last used TLS, or None if that is not known. Releases up
+    # to 0.7 ignore this field and may drop it.
+    tls_ports: tuple[str, ...] | None = None
 
     @property
     def incarnation(self) -> str:

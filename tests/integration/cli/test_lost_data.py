@@ -154,8 +154,8 @@ def test_commands_prefer_an_endpoint_with_a_cluster_and_warn_of_two_clusters(tmp
         wait_until(lambda: shell("top", "--once").startswith(f"Inconsistent: {warning}"))
 
 
-def test_misspelled_variable_is_reported_without_its_value(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    wrong, right = "OARLOCK_TLS_CLIENT_CA_FILE", "OARLOCK_TLS_CLIENT_CA"
+def test_unknown_variable_is_reported_without_its_value(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    wrong, right = "OARLOCK_ELECTION_TIMEOUT", "OARLOCK_ELECTION_TIMEOUT_MS"
     monkeypatch.setenv(wrong, "a-private-value")
     monkeypatch.setenv("OARLOCK_NO_CONSOLE", "1")
     with running(tmp_path, 1) as (member,):

@@ -109,6 +109,8 @@ class MemberProcess:
             command += ["--tls-cert", str(self.tls.certificate), "--tls-key", str(self.tls.key)]
             command += ["--tls-ca", str(self.tls.authority), "--peer-url", self.peer_url]
             command += ["--tls-peer", Mode.PERMISSIVE]  # A cluster that was created without TLS keeps working.
+        else:
+            command += ["--tls-client", Mode.OFF, "--tls-peer", Mode.OFF]  # An earlier run may have had --tls.
         return command
 
     def last_log_line(self) -> str:

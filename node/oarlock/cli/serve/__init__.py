@@ -5,6 +5,7 @@ directory. It then binds the ports, and starts the `Node` and the `Servers` on o
 member, it owns the process, so it also handles signals and reloads the token and certificate files.
 
 Invariants:
+* A misspelled or omitted TLS setting stops the start before the data directory is opened.
 * The ports are bound before the node starts, so a port conflict is reported before the log is replayed.
 * systemd is notified once the ports and the data directory are open, with or without a quorum.
 * A stop first transfers leadership, then drains the client port, then stops the node, and closes the other ports last.

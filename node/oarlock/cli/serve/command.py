@@ -80,6 +80,7 @@ def serve(**values: Any) -> None:
 async def _run(configuration: ServeConfiguration, machine: StateMachine, limits: Limits, notify_socket: str) -> None:
     from oarlock.api.server import Listeners, Servers, TlsPolicies, bind
     from oarlock.base.event_logging import log
+    from oarlock.cli.serve.tls_check import check_tls
     from oarlock.peers.client import PeerClient
     from oarlock.runtime.custom.commands.command_thread import ExitingCommandThread
     from oarlock.runtime.custom.commands.freeze_record import FreezeRecord
@@ -97,6 +98,7 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
         if is_negation(variable, nearest):
             effect += "; the nearest valid name has the opposite meaning"
         log.warning("variable_unknown", variable=variable, nearest=nearest, effect=effect)
+    check_tls(configuration)
     if is_scarce(settings.memory_limit_bytes):
         system.return_freed_memory()
     gc.freeze()  # Otherwise, the collection after the recovery would scan all modules.

@@ -24,7 +24,7 @@ from oarlock.cli.process.log_setup import LogFormat, LogLevel
 from oarlock.cli.process.token_reload import read_tokens
 from oarlock.cli.serve.cert_reload import CertificateReloader
 from oarlock.cli.serve.option_parameters import from_options
-from oarlock.cli.serve.unknown_variables import unknown_variables
+from oarlock.cli.serve.unknown_variables import check_variables, unknown_variables
 from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES, DEFAULT_TXN_OPERATIONS
 from oarlock.cluster.scope import check_scope
 from oarlock.runtime.memory_sizes import tuning_for
@@ -213,6 +213,20 @@ class TlsOptions:
         usual = Mode.REQUIRED if self.cert is not None else Mode.OFF
         return [self.client_mode or usual, self.peer_mode or usual, self.ops_mode]
 
+    @property
+    def omitted_ports(self) -> tuple[str, ...]:
+        """The ports that serve plain HTTP although no option asks for that."""
+        stated = {"client": self.client_mode, "peer": self.peer_mode}
+        return tuple(port for port, mode in stated.items() if mode is None and self.cert is None)
+
+    def ports_in_use(self, client_url: str, peer_url: str) -> tuple[str, ...]:
+        """Returns the ports that require TLS, or that accept it and are advertised with an https URL."""
+        return tuple(
+            port
+            for port, url, mode in zip(("client", "peer"), (client_url, peer_url), self.modes, strict=False)
+            if mode is Mode.REQUIRED or (mode is Mode.PERMISSIVE and url.startswith("https:"))
+        )
+
     def load(self, client_url: str, peer_url: str) -> CertificateReloader | None:
         """Loads the TLS files, or returns None if TLS is not configured. Raises CommandError."""
         modes = self.modes
@@ -269,10 +283,12 @@ class ServeConfiguration(NamedTuple):
     listen: list[ListenAddress]  # the addresses of the client, peer and metrics ports
     modes: list[Mode]  # the TLS modes of the same ports
     certificates: CertificateReloader | None
+    ports_with_omitted_tls: tuple[str, ...]
 
 
 def read_configuration(values: Mapping[str, Any]) -> ServeConfiguration:
     """Checks the values of all options, and reads the files that they name. Raises CommandError."""
+    check_variables(os.environ.keys(), VARIABLES)
     options, tls = from_options(MemberOptions, values), from_options(TlsOptions, values)
     limits, modes = from_options(Limits, values), tls.modes
     listen = [
@@ -307,9 +323,10 @@ def read_configuration(values: Mapping[str, Any]) -> ServeConfiguration:
         scope=_checked_scope(options.scope),
         further_peers=_parse_peers(options.peers or [], modes[1]),
         unknown_variables=unknown_variables(os.environ.keys(), VARIABLES),
+        tls_ports=None if options.pod_uid else tls.ports_in_use(client_url, peer_url),
     )
     _check_request_limits(limits, settings.request_memory_bytes, options.machine)
-    return ServeConfiguration(options, settings, limits, listen, modes, certificates)
+    return ServeConfiguration(options, settings, limits, listen, modes, certificates, tls.omitted_ports)
 
 
 def _parse_peers(peers: list[str], mode: Mode) -> tuple[str, ...]:

@@ -1,45 +1,90 @@
 """Finds the `OARLOCK_*` environment variables that no part of Oarlock reads, and that are thus probably misspelled.
 
-Such a variable never prevents the start, because a newer operator may set it. This module sees no values.
+Such a variable prevents the start if it concerns TLS or is almost the name of a setting, because the member would run
+without a protection that its owner has asked for. Any other variable is only reported, because a newer operator may set
+it. This module sees no values.
 """
 
 from __future__ import annotations
 
+import operator
 import re
 from collections.abc import Collection
 from difflib import get_close_matches
+from itertools import takewhile
+
+from oarlock.cli.output import USAGE, CommandError
 
 PREFIX = "OARLOCK_"
+TLS_PREFIX = "OARLOCK_TLS_"
 MAX_REPORTED = 20
+MAX_EDITS = 2  # the inserted, deleted or replaced characters of a misspelled setting
 
 # These names omit the prefix. They are listed here, and checked by a test, because importing every command would delay
 # the member's start, and because the operator and the tools are not installed with the member.
 _OF_COMMANDS = (
-    *("ARCHIVE", "ARCHIVE_IDENTITY", "CA_FILE", "CERT_FILE", "CLIENT_TOKEN", "ENDPOINTS", "KEY_FILE", "TOKEN_FILE"),
-    "TOKEN_HELD",
+    *("ARCHIVE", "ARCHIVE_IDENTITY", "CA_FILE", "CERT_FILE", "CLIENT_TOKEN", "CREDENTIALS", "ENDPOINTS", "KEY_FILE"),
+    *("TOKEN_FILE", "TOKEN_HELD"),
 )
 _OF_OPERATOR = re.compile("OPERATOR_.*|ARCHIVER_HOME|BACKUP|EPHEMERAL_BYTES|KUBERNETES_CA|POD_NAMESPACE|SCRATCH_BYTES")
 _OF_TOOLS = re.compile(
     "TEST_.*|AUDIT|CACHE|DNS_SECONDS|DUMP|FLEET_SIZE|KUBE_STORE|LOADS|MUTATED|NODE_ARCHIVE|RECIPES_SECONDS|RENDER_SEEDS"
     "|REWRITE_GOLDEN|SUITE_SERVER"
 )
-_SERVICE_SUFFIX = r"_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)?)"
+_SERVICE_LINK = re.compile(r"\w+_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)")
+
+
+def check_variables(names: Collection[str], settings: Collection[str]) -> None:
+    """Raises CommandError if a variable is a misspelled setting. `settings` has the variables of `oarlock serve`."""
+    intended = {_shown(name): _intended_setting(name, settings) for name in _unused(names, settings)}
+    if mistakes := [f"{name} to {setting}" for name, setting in sorted(intended.items()) if setting]:
+        raise CommandError(
+            "the environment has a variable that is not a setting, and the member does not start because it may be"
+            f" misspelled; remove it, or rename {', '.join(mistakes[:MAX_REPORTED])}",
+            USAGE,
+        )
 
 
 def unknown_variables(names: Collection[str], settings: Collection[str]) -> tuple[tuple[str, str], ...]:
     """Returns each unknown name with the nearest valid name. `settings` has the variables of `oarlock serve`."""
-    ours = [name for name in names if name.upper().startswith(PREFIX)]
-    # Kubernetes sets several variables for each Service. Without such a Service, OARLOCK_PEER_PORT is a mistake.
-    services = [name.removesuffix("_SERVICE_HOST") for name in ours if name.endswith("_SERVICE_HOST")]
-    unknown = sorted(_shown(name) for name in ours if name not in settings and not _has_other_use(name, services))
+    unknown = sorted(_shown(name) for name in _unused(names, settings) if name.upper().startswith(PREFIX))
     return tuple((name, _nearest(name, settings)) for name in unknown[:MAX_REPORTED])
 
 
-def _has_other_use(name: str, services: Collection[str]) -> bool:
+def _unused(names: Collection[str], settings: Collection[str]) -> list[str]:
+    return [name for name in names if name not in settings and not _has_other_use(name, names)]
+
+
+def _has_other_use(name: str, names: Collection[str]) -> bool:
     short = name.removeprefix(PREFIX)
     if short in _OF_COMMANDS or _OF_OPERATOR.fullmatch(short) or _OF_TOOLS.fullmatch(short):
         return True
-    return any(name.startswith(service) and re.fullmatch(_SERVICE_SUFFIX, name[len(service) :]) for service in services)
+    # Kubernetes sets several variables for each Service. Without such a Service, OARLOCK_PEER_PORT is a mistake.
+    is_service_port = name.endswith("_PORT") and f"{name.removesuffix('_PORT')}_SERVICE_HOST" in names
+    return is_service_port or _SERVICE_LINK.fullmatch(name) is not None
+
+
+def _intended_setting(name: str, settings: Collection[str]) -> str | None:
+    """Returns the setting that `name` must have been meant for, or None. The mistake may also be in the prefix."""
+    upper = name.upper()
+    for setting in settings:
+        if upper.removesuffix("_FILE") == setting.removesuffix("_FILE"):
+            return setting
+    for edits in range(1, MAX_EDITS + 1):
+        for setting in settings:
+            if _is_within(edits, upper, setting):
+                return setting
+    if upper.startswith(TLS_PREFIX):
+        return get_close_matches(upper, [setting for setting in settings if setting.startswith(TLS_PREFIX)], 1, 0)[0]
+    return None
+
+
+def _is_within(edits: int, one: str, other: str) -> bool:
+    """Returns True if the Levenshtein distance of two strings is at most `edits`."""
+    if one == other or not edits or abs(len(one) - len(other)) > edits:
+        return one == other
+    same = sum(takewhile(bool, map(operator.eq, one, other)))  # the length of the common prefix
+    return any(_is_within(edits - 1, one[same + a :], other[same + b :]) for a, b in ((1, 1), (1, 0), (0, 1)))
 
 
 def _shown(name: str) -> str:

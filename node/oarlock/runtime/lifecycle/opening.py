@@ -40,11 +40,13 @@ class Opener:
         self._parts, self._transport, self._on_delay = parts, transport, on_delay
 
     async def examine(self, copied_from: str | None) -> Copy | None:
-        """Checks whether the directory is known to be a copy, and otherwise records the Pod's UID in it."""
+        """Checks whether the directory is known to be a copy, and otherwise records the Pod's UID or its TLS ports."""
         parts = self._parts
         copy = await self._retry_until_space(lambda: copy_detection.check_before_opening(parts, copied_from))
         if parts.settings.pod_uid and copy is None:
             await self._retry_until_space(lambda: parts.identity_writer.write(pod_uid=parts.settings.pod_uid))
+        if parts.settings.tls_ports is not None and copy is None:
+            await self._retry_until_space(lambda: parts.identity_writer.write(tls_ports=parts.settings.tls_ports))
         return copy
 
     async def read_frozen(self, copied_from: str | None) -> tuple[str | None, LogSummary]:

@@ -1,4 +1,4 @@
-"""A member reports misspelled environment variables, and no variable that has a use."""
+"""A member rejects or reports misspelled environment variables, and no variable that has a use."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from oarlock.cli.output import CommandError
 from oarlock.cli.serve.options import VARIABLES
-from oarlock.cli.serve.unknown_variables import MAX_REPORTED, unknown_variables
+from oarlock.cli.serve.unknown_variables import MAX_REPORTED, check_variables, unknown_variables
 
 ROOT = Path(__file__).parents[4]
 NAME = r"OARLOCK_[A-Z0-9_]*[A-Z0-9]\b"
@@ -16,6 +17,33 @@ NAME = r"OARLOCK_[A-Z0-9_]*[A-Z0-9]\b"
 
 def reported(*names: str) -> dict[str, str]:
     return dict(unknown_variables(names, VARIABLES))
+
+
+def refusal(*names: str) -> str:
+    with pytest.raises(CommandError) as raised:
+        check_variables([*names, "PATH"], VARIABLES)
+    return str(raised.value)
+
+
+def test_almost_the_name_of_a_setting_stops_the_start() -> None:
+    for name in VARIABLES:
+        with_or_without_file = name.removesuffix("_FILE") if name.endswith("_FILE") else f"{name}_FILE"
+        swapped = f"{name[:-3]}{name[-2]}{name[-3]}{name[-1]}"
+        for wrong in {name.lower(), with_or_without_file, f"{name}XX", name[1:], swapped} - {name}:
+            assert refusal(name, wrong).endswith(f"rename {wrong} to {name}")
+
+
+def test_every_unknown_tls_variable_stops_the_start() -> None:
+    assert refusal("OARLOCK_TLS_CERTIFICATE", "OARLOCK_TLS_KEY: secret").endswith(
+        "OARLOCK_TLS_CERTIFICATE to OARLOCK_TLS_CERT, OARLOCK_TLS_KEY... to OARLOCK_TLS_KEY"
+    )
+    assert "OARLOCK_TLS_PORT" in refusal("OARLOCK_TLS_PORT")
+
+
+def test_other_unknown_variables_are_only_reported() -> None:
+    names = ["OARLOCK_NO_CONSOLE", "OARLOCK_SETTING_OF_A_NEWER_RELEASE", "OARLOCK_DATA_DIRXYZ", "OARLOCK_VERSION"]
+    check_variables([*names, "NAME", "TLS_CERT", "OARLOCK_CREDENTIALS"], VARIABLES)
+    assert reported(*names, "OARLOCK_CREDENTIALS").keys() == set(names)
 
 
 def test_setting_with_a_typo_leads_to_that_setting() -> None:
@@ -36,10 +64,11 @@ def test_likely_mistake_leads_to_the_intended_name(wrong: str, right: str) -> No
     assert reported(f"OARLOCK_{wrong}") == {f"OARLOCK_{wrong}": f"OARLOCK_{right}"}
 
 
-@pytest.mark.parametrize("service", ["OARLOCK", "OARLOCK_X", "OARLOCK_PEER"])
+@pytest.mark.parametrize("service", ["OARLOCK", "OARLOCK_X", "OARLOCK_PEER", "OARLOCK_PEERS", "OARLOCK_TLS"])
 def test_variables_of_a_kubernetes_service_are_not_reported(service: str) -> None:
     links = [f"PORT_2379_{protocol}{part}" for protocol in ("TCP", "UDP") for part in ("", "_PROTO", "_PORT", "_ADDR")]
     names = [f"{service}_{end}" for end in ("SERVICE_HOST", "SERVICE_PORT", "SERVICE_PORT_MY_API", "PORT", *links)]
+    check_variables(names, VARIABLES)
     assert reported(*names, f"{service}_TYPO", "OARLOCK_OPS_PORT").keys() == {f"{service}_TYPO", "OARLOCK_OPS_PORT"}
 
 
@@ -64,4 +93,5 @@ def test_no_variable_that_the_project_uses_is_reported(pattern: str, places: lis
     files = [file for place in places for file in ROOT.glob(place) if file.is_file()]
     names = {name for file in files for name in re.findall(pattern, file.read_text())}
     assert len(names) > 5
+    check_variables(names, VARIABLES)
     assert reported(*names, "OARLOCK_NODE_ARCHIVE", "OARLOCK_OPERATOR_ARCHIVE") == {}
