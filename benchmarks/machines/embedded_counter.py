@@ -54,7 +54,9 @@ async def await_events(member: Member[Counter], seconds: float) -> tuple[float, 
 async def main() -> None:
     directory, port, ports = arguments()
     urls = {one: f"http://127.0.0.1:{one}" for one in ports}
-    member = Member(Counter, name=f"m{port}", data_dir=directory, url=urls[port], token=TOKEN, join=[*urls.values()])
+    member = Member(
+        Counter, name=f"m{port}", data_dir=directory, url=urls[port], token=TOKEN, join=[*urls.values()], bootstrap=True
+    )
     server = uvicorn.Server(
         uvicorn.Config(member.asgi, port=port, interface="asgi3", lifespan="off", log_level="error")
     )

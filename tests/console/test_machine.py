@@ -98,8 +98,8 @@ async def test_an_administrator_retries_and_discards_failed_timers(console: Cons
 
 
 async def test_embedded_console_runs_a_query_once_and_watches_it(console: Console, tmp_path: Path) -> None:
-    async with mounted_member(tmp_path, Board, console=True, token="secret") as (member, url):
-        page = await console.open(url, "machine?query=inverse", token="secret")
+    async with mounted_member(tmp_path, Board, console=True, token="a-secret-of-all-members") as (member, url):
+        page = await console.open(url, "machine?query=inverse", token="a-secret-of-all-members")
         _, queries = cards(page)
         result = queries.get_by_label("Query result")
         console.allow_statuses(409)

@@ -21,7 +21,7 @@ async def mounted_member(directory: Path, cls: type[Machine], **options: Any) ->
     """Yields the ready member and its URL."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         url = f"http://127.0.0.1:{listener.getsockname()[1]}/internal/raft"
-        member = Member(cls, name="mounted", data_dir=directory, url=url, timeout=30, **options)
+        member = Member(cls, name="mounted", data_dir=directory, url=url, bootstrap=True, timeout=30, **options)
         app = FastAPI(lifespan=member.lifespan)
         app.mount("/internal/raft", member.asgi)
         server = uvicorn.Server(uvicorn.Config(app, log_config=None))

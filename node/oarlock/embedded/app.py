@@ -19,8 +19,6 @@ from oarlock.runtime.auth_gate import UNKNOWN
 from oarlock.runtime.lifecycle.client_lifecycle import WAIT, Kind
 from oarlock.runtime.node import Node
 
-NO_TOKEN = "members without a token speak on loopback only"  # sent as the bearer token, so it must not change
-
 
 class EmbeddedApp:
     def __init__(self, node: Node, *, metrics: bool) -> None:
@@ -42,14 +40,13 @@ def _console_apps(node: Node, limits: Limits, counts: HttpCounts) -> dict[str, A
     from oarlock.api.client_port import ClientApp
     from oarlock.api.console.app import member_console
 
-    has_token = node.settings.token != NO_TOKEN
-    client_api = partial(serve_with_streams, ClientApp(node, limits, counts))
+    client_api = partial(serve_with_streams, ClientApp(node, limits, counts, is_guarded=True))
     guarded_api = RequireToken(client_api, node.tokens, counts)
 
     async def api(scope: Scope, receive: Receive, send: Send) -> None:
-        await (guarded_api if has_token and not _authenticates_clients(node) else client_api)(scope, receive, send)
+        await (client_api if _authenticates_clients(node) else guarded_api)(scope, receive, send)
 
-    page = LazyApp(partial(member_console, node, needs_token=has_token))
+    page = LazyApp(partial(member_console, node, needs_token=True))
     return {"console": RequestGuard(page, counts, limits.max_admin_body_bytes), "v1": api, "openapi.json": api}
 
 

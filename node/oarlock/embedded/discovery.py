@@ -9,8 +9,8 @@ not each bootstrap a cluster, so a member bootstraps in only two cases:
 In both cases, none of these members may know of an earlier cluster (safety rule 16, cluster ID binding). The new
 cluster rejects writes until it has as many voters as the list has members.
 
-A member with `bootstrap=False` never bootstraps. It stays Idle until an administrator bootstraps a cluster, either on
-this member or on another one.
+A member with `bootstrap=False`, which is the default if it has a token, never bootstraps. It stays Idle until an
+administrator bootstraps a cluster, either on this member or on another one.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from oarlock.base.event_logging import log
 from oarlock.base.shared_resource import SharedResource
 from oarlock.client.diagnostics import CA_REMEDY
 from oarlock.cluster.scope import address_of, scopes_differ
+from oarlock.cluster.token import check_new_token
 from oarlock.errors import CallError, WrongEndpoint
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
@@ -49,6 +50,10 @@ class Stopped(Exception):
 
 class _NotServed(CallError):
     """Nothing responds at the member's own URL. This is not an obstacle, because the port may still open."""
+
+
+class _ShortToken(CallError):
+    """The member would bootstrap a cluster, but its token is too short for a new cluster."""
 
 
 def admin_of(urls: Sequence[str], client: httpx.Client, stop_event: Event | None = None) -> AdminClient:
@@ -103,7 +108,10 @@ class Discovery:
         if isinstance(self._error, _NotServed):
             return str(self._error)
         if not self._bootstrap:
-            reason = "it has `bootstrap=False`, so it is waiting for `oarlock cluster bootstrap` or an existing cluster"
+            reason = (
+                "it does not have `bootstrap=True`, so it is waiting for `oarlock cluster bootstrap` or an existing"
+                " cluster"
+            )
         else:
             reason = "it is waiting for the other members in its `join` list" if self._urls else "it is still starting"
         return reason if self._error is None else f"{reason}; {explain(self._error)}"
@@ -194,6 +202,10 @@ class Discovery:
         first = member_to_bootstrap(self._urls or [url], statuses | {url: own_status}) == url
         if self._bootstrap and first:
             check_no_known_cluster(statuses)
+            try:
+                check_new_token(node.settings.token)
+            except ValueError as error:
+                raise _ShortToken(str(error)) from None
             listed = {node.node_id, *(status.node_id for status in statuses.values())}
             await node.bootstrap(secrets.token_hex(8), node.machine.name.lower(), min(len(listed), MAX_VOTERS))
             return True
@@ -226,7 +238,7 @@ def _obstacle(node: Node, error: CallError | RequestError | None) -> str:
 
 
 def _needs_administrator(error: Exception) -> bool:
-    if isinstance(error, WrongEndpoint):
+    if isinstance(error, (WrongEndpoint, _ShortToken)):
         return True
     problem = error.problem if isinstance(error, CallError) else {}
     return problem.get("code") in _REJECTIONS and not problem.get("retryable")

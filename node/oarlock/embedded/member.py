@@ -24,7 +24,6 @@ from oarlock.base.memory_limit import memory_limit_bytes
 from oarlock.cluster.scope import check_scope
 from oarlock.cluster.token import decode_token
 from oarlock.embedded import cluster_admin
-from oarlock.embedded.app import NO_TOKEN
 from oarlock.embedded.backend import Backend
 from oarlock.embedded.calls import checked_key, checked_keyed_wait
 from oarlock.embedded.cluster_admin import Peer
@@ -79,16 +78,18 @@ class Member(Generic[M]):
     * `name`: a stable name for this member, from which its node ID is derived.
     * `data_dir`: the directory for this member's log and state.
     * `url`: the URL at which the other members reach `asgi`, including the port and the mount path.
-    * `token` or `token_file`: the cluster token, which must be the same on all members. It may be omitted only
-      if all URLs are loopback addresses.
+    * `token` or `token_file`: the cluster token, which must be the same on all members. A new cluster needs a token
+      of at least 16 characters. The token may be omitted only if all URLs are loopback addresses. The member then uses
+      a random token that all processes of the current user share, in `~/.local/state/oarlock/embedded-token`.
     * `ca_file`: the CA certificate that signs the certificates at the members' `https` URLs. The default is
       `OARLOCK_CA_FILE`, or else the system's CAs. The application's other connections are not affected.
     * `join`: the URLs of all members, in the same order on each member. A member with an empty data directory joins the
-      cluster that it finds at these URLs. If all other members report that they have no cluster, the first member in
-      the list bootstraps one, which accepts commands once all have joined. With an empty list, the member bootstraps
-      its own cluster. No member bootstraps if it, or a listed member, knows of an earlier cluster.
-    * `bootstrap`: if False, the member never bootstraps a cluster, and waits for `oarlock cluster bootstrap`
-      instead. To restore a backup, start all members with this setting and with empty data directories.
+      cluster that it finds at these URLs.
+    * `bootstrap`: whether the member may create a cluster. The default is True only for a member without a token. If
+      True, and all other members report that they have no cluster, the first member in `join` bootstraps one, which
+      accepts commands once all have joined. With an empty `join`, the member bootstraps its own cluster. No member
+      bootstraps if it, or a listed member, knows of an earlier cluster. If False, the member waits for
+      `oarlock cluster bootstrap`. To restore a backup, start all members with False and with empty data directories.
     * `timeout`: the time limit in seconds for each `do`, `query` and `read`, including its retries. The running time of
       a query is not included.
     * `scope`: a name for this installation of the cluster, like `oarlock serve --scope`. It lets a member detect that
@@ -120,7 +121,7 @@ class Member(Generic[M]):
         token_file: str | Path | None = None,
         ca_file: str | Path | None = None,
         join: Sequence[str] = (),
-        bootstrap: bool = True,
+        bootstrap: bool | None = None,
         timeout: float = REQUEST_SECONDS,
         scope: str = "",
         skip: Iterable[int] = (),
@@ -133,7 +134,7 @@ class Member(Generic[M]):
         retain_snapshots: Literal["auto", "always", "never"] = "auto",
         auto_defragment: bool = True,
     ) -> None:
-        """Configures the member. The data directory and the CA file are not opened before `start`."""
+        """Configures the member. The data directory, the CA file and the user's token are not opened before `start`."""
         check_scope(scope)
         for option, seconds in (("command_timeout", command_timeout), ("query_timeout", query_timeout)):
             if not isinstance(seconds, (int, float)) or not MIN_TIMEOUT_SECONDS <= seconds <= MAX_TIMEOUT_SECONDS:
@@ -164,6 +165,7 @@ class Member(Generic[M]):
             memory_limit_bytes=memory_limit,
             tuning=tuning_for(memory_limit),
         )
+        bootstrap = not settings.token if bootstrap is None else bootstrap
         typed = TypedMachine(machine, _parse_skip(skip))
         ca_file = None if ca_file is None else str(ca_file)
         runner = NodeRunner(
@@ -214,8 +216,8 @@ class Member(Generic[M]):
         `asgi`. To wait until it has joined, call `ready`.
 
         Raises `Error` with the code `data_directory` if the directory cannot be used, for example because another
-        process has it open. The code is `member_failed` if the CA file cannot be used, and `already_started` for a
-        second call.
+        process has it open. The code is `member_failed` if the CA file or the file of the user's token cannot be used,
+        and `already_started` for a second call.
         """
         await self._backends.current.start(self._server)
 
@@ -465,6 +467,7 @@ class Waiting(Generic[M]):
 
 
 def _token(token: str | None, file: str | Path | None, urls: Sequence[str]) -> str:
+    """Returns the configured token, or "" if the member may use the local token of the current user."""
     if token is not None and file is not None:
         raise ValueError("pass either token or token_file, not both")
     if file is not None:
@@ -485,7 +488,7 @@ def _token(token: str | None, file: str | Path | None, urls: Sequence[str]) -> s
                 f"{url} is not a loopback address, so a cluster token is required; pass the same token= or token_file="
                 " to every member"
             )
-    return NO_TOKEN
+    return ""
 
 
 def _parse_skip(skip: Iterable[int]) -> frozenset[int]:

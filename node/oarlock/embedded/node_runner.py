@@ -13,6 +13,7 @@ import math
 import random
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 
 from oarlock.api.http.asgi import Receive, Scope, Send
@@ -21,6 +22,7 @@ from oarlock.cluster.error_codes import http_status
 from oarlock.embedded.app import EmbeddedApp
 from oarlock.embedded.discovery import Discovery
 from oarlock.embedded.host_server import HostServer
+from oarlock.embedded.local_token import load_local_token
 from oarlock.embedded.readiness import explain_unready
 from oarlock.errors import Error, MachineError
 from oarlock.peers.client import PeerClient
@@ -48,7 +50,10 @@ class DirectoryBusy(Error):
 
 
 class NodeRunner:
-    """Starts and stops the node of one embedded member. `timeout` limits each command or read, in seconds."""
+    """Starts and stops the node of one embedded member. `timeout` limits each command or read, in seconds.
+
+    If `settings` has an empty token, the member uses the local token of the current user.
+    """
 
     def __init__(
         self,
@@ -93,6 +98,8 @@ class NodeRunner:
             self._tasks.append(asyncio.create_task(self._stop_with(node, server)))
 
     async def _open(self) -> Node:
+        if not self.settings.token:
+            self.settings = replace(self.settings, token=await asyncio.to_thread(load_local_token))
         try:
             tls = await asyncio.to_thread(default_client_context, self._ca_file)
         except TlsError as error:

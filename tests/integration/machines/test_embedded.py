@@ -33,7 +33,7 @@ from oarlock.runtime.memory_sizes import tuning_for
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 PATIENCE_SECONDS = 60.0
-TOKEN = "a-secret-of-all"
+TOKEN = "a-secret-of-all-members"
 
 
 class Programs:

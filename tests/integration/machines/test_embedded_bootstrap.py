@@ -12,6 +12,7 @@ from unittest.mock import Mock
 
 import httpx
 import pytest
+from tests.integration.support.threaded_members import TOKEN
 from tests.support import fork_server
 from tests.support.process_cluster import free_ports
 from tests.support.waiting import wait_until
@@ -37,19 +38,19 @@ class Deployment:
         self.root, self.urls = root, [f"http://127.0.0.1:{port}/raft" for port in free_ports(3)]
         self.members: dict[int, Any] = {}
         self._starts = itertools.count()
-        (root / "token").write_text("secret")
+        (root / "token").write_text(TOKEN)
 
     def deploy(self, number: int, **options: Any) -> Any:
         """Starts or restarts a member with a new data directory."""
         if number in self.members:
             self.members[number].stop()
-        options = {"name": f"m{number}", "join": self.urls, "timeout": 20, "token": "secret"} | options
+        options = {"name": f"m{number}", "join": self.urls, "timeout": 20, "token": TOKEN, "bootstrap": True} | options
         member = oarlock.Member(Counter, data_dir=self.root / str(next(self._starts)), url=self.urls[number], **options)
         self.members[number] = member.in_thread().start()
         return self.members[number]
 
     def status(self, number: int) -> dict[str, Any]:
-        headers = {"authorization": "Bearer secret"}
+        headers = {"authorization": f"Bearer {TOKEN}"}
         return httpx.get(f"{self.urls[number]}/admin/status", headers=headers, trust_env=False).json()
 
     def rejection(self, number: int) -> str:
@@ -114,3 +115,27 @@ def test_member_without_a_list_waits_for_its_cluster_and_is_replaced(
     deployment.run(*shlex.split(advice[1]))
     wait_until(lambda: deployment.members[0].ready(20) is None, ignore=(oarlock.Error,))
     assert members[1].do(Counter.add) == 4
+
+
+@pytest.mark.parametrize("has_list", [False, True])
+def test_member_with_a_token_does_not_bootstrap_by_default(tmp_path: Path, has_list: bool) -> None:
+    url = f"http://127.0.0.1:{free_ports(1)[0]}"
+    member = oarlock.Member(Counter, name="a", data_dir=tmp_path, url=url, join=[url] * has_list, token=TOKEN)
+    with member.in_thread() as counter:
+        wait_until(lambda: member._runner._discovery._is_served)
+        with pytest.raises(oarlock.Error, match="does not have `bootstrap=True`"):
+            counter.ready(1)
+
+
+def test_only_a_new_cluster_rejects_a_short_token(tmp_path: Path) -> None:
+    def member(token: str, timeout: float) -> Any:
+        options = {"token": token, "timeout": timeout, "bootstrap": True}
+        return oarlock.Member(Counter, name="a", data_dir=tmp_path, url=url, **options).in_thread()
+
+    url = f"http://127.0.0.1:{free_ports(1)[0]}"
+    with member("x" * 15, 0.1) as counter, pytest.raises(oarlock.Error, match="at least 16 characters") as raised:
+        counter.ready(60)
+    assert raised.value.code == "join_failed"
+    for total, token in enumerate(("x" * 16, "x"), 1):
+        with member(token, 60) as counter:
+            assert counter.do(Counter.add) == total

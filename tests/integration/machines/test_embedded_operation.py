@@ -13,7 +13,8 @@ from tests.support.slow_queries import Reports
 
 from oarlock import MachineError, Member
 
-TOKEN = {"authorization": "Bearer secret"}
+SECRET = "a-secret-of-all-members"
+TOKEN = {"authorization": f"Bearer {SECRET}"}
 PATHS = ("metrics", "console/", "v1/overview", "v1/tables/rows", "openapi.json", "admin/status")
 
 
@@ -23,7 +24,7 @@ async def statuses(http: httpx.AsyncClient, headers: dict[str, str]) -> list[int
 
 async def test_metrics_and_console_are_off_by_default(tmp_path: Path) -> None:
     async with (
-        mounted_member(tmp_path, Reports, token="secret") as (_, url),
+        mounted_member(tmp_path, Reports, token=SECRET) as (_, url),
         httpx.AsyncClient(base_url=url, timeout=60) as http,
     ):
         assert await statuses(http, {}) == [401] * 6
@@ -32,7 +33,7 @@ async def test_metrics_and_console_are_off_by_default(tmp_path: Path) -> None:
 
 async def test_console_below_a_prefix_needs_a_token_and_does_not_block_the_shutdown(tmp_path: Path) -> None:
     async with httpx.AsyncClient(timeout=60, follow_redirects=True) as http:
-        async with mounted_member(tmp_path, Reports, token="secret", metrics=True, console=True) as (member, url):
+        async with mounted_member(tmp_path, Reports, token=SECRET, metrics=True, console=True) as (member, url):
             http.base_url = url
             await member.do(Reports.put, 1)
             assert await statuses(http, {}) == [200, 200, 401, 401, 401, 401]
@@ -49,12 +50,25 @@ async def test_console_below_a_prefix_needs_a_token_and_does_not_block_the_shutd
 
 async def test_console_accepts_client_tokens_while_authentication_is_enabled(tmp_path: Path) -> None:
     async with (
-        mounted_member(tmp_path, Reports, token="secret", console=True) as (_, url),
+        mounted_member(tmp_path, Reports, token=SECRET, console=True) as (_, url),
         httpx.AsyncClient(base_url=url, timeout=60) as http,
     ):
         token = (await http.post("admin/access", json={"enabled": True}, headers=TOKEN)).json()["token"]
         assert await statuses(http, {"authorization": f"Bearer {token}"}) == [401, 200, 200, 200, 200, 401]
         assert await statuses(http, {}) == [401, 200, 401, 401, 200, 401]
+
+
+async def test_member_without_a_token_serves_only_its_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    async with (
+        mounted_member(tmp_path / "data", Reports, console=True) as (_, url),
+        httpx.AsyncClient(base_url=url, timeout=60) as http,
+    ):
+        for headers in ({}, {"authorization": "Bearer members without a token speak on loopback only"}):
+            assert await statuses(http, headers) == [401, 200, 401, 401, 401, 401]
+        token = (tmp_path / ".local/state/oarlock/embedded-token").read_text().strip()
+        browser = {"authorization": f"Bearer {token}", "host": "app.example", "accept-language": "en"}
+        assert (await statuses(http, browser))[1:] == [200] * 5
 
 
 def test_member_in_a_thread_aborts_a_query_and_reports_it(tmp_path: Path) -> None:
@@ -66,7 +80,7 @@ def test_member_in_a_thread_aborts_a_query_and_reports_it(tmp_path: Path) -> Non
             member.query(Reports.endless, "sleep")
         assert (raised.value.code, raised.value.retryable) == ("query_timeout", False)
         assert "oarlock_query_timeouts_total 1.0" in httpx.get(f"{url}/metrics", timeout=60).text
-        assert httpx.get(f"{url}/v1/overview", timeout=60).status_code == 200
+        assert httpx.get(f"{url}/v1/overview", timeout=60).status_code == 401
 
 
 @pytest.mark.parametrize("seconds", [0, float("nan"), "5"])

@@ -22,6 +22,7 @@ member = Member(
     data_dir=Path(os.environ["HOME_DIR"], f"b{number}"),
     url=urls[number],
     join=urls,
+    bootstrap=True,
     token=os.environ["TOKEN"],
 )
 app = FastAPI(lifespan=member.lifespan)

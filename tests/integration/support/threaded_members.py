@@ -17,7 +17,7 @@ from oarlock.embedded import ThreadedMember
 from oarlock.runtime.node import Node
 
 PATIENCE_SECONDS = 60.0
-TOKEN = "a-secret-of-all"
+TOKEN = "a-secret-of-all-members"
 
 
 class Tally(Machine):
@@ -60,7 +60,7 @@ def local_urls(count: int, path: str = "") -> list[str]:
 
 def configured(home: Path, urls: list[str], number: int = 0, machine: Any = Tally, **options: Any) -> Member[Any]:
     defaults = {"name": f"m{number}", "url": urls[number], "join": urls, "token": TOKEN, "timeout": PATIENCE_SECONDS}
-    return Member(machine, data_dir=home / f"m{number}", **{**defaults, **options})
+    return Member(machine, data_dir=home / f"m{number}", **{**defaults, "bootstrap": True, **options})
 
 
 @contextlib.contextmanager
