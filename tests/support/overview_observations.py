@@ -74,6 +74,8 @@ def observe(
             "leader": node_id(leader) if leader else None,
             "leader_contact_age_seconds": 0.05 if leader and changes.get(leader, {}) is not DOWN else 12.0,
             "state_hash": "",
+            "peer_url": f"http://{name}:2380",
+            "access_rights": True,
             "peers": peers if name == leader else {},
             "activity": activity(leaderless_seconds=None if leader else 12.4),
         }

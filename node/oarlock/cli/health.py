@@ -24,13 +24,14 @@ from oarlock.cli.command_client import CommandClient
 from oarlock.cli.connections import connect, split_endpoints
 from oarlock.cli.endpoint_survey import SEVERAL_CLUSTERS, describe_split
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
-from oarlock.cli.output import FAILED, UNKNOWN, CommandError, Output, print_result
+from oarlock.cli.output import FAILED, UNKNOWN, CommandError, Output, print_note, print_result
 from oarlock.cli.redaction import redacted, without_credentials
 from oarlock.client import diagnostics
+from oarlock.cluster.problems import OPEN_CLUSTER
 from oarlock.errors import CallError, WrongEndpoint
 
 if TYPE_CHECKING:
-    from oarlock.wire.overview_models import OverviewResponse, Verdict
+    from oarlock.wire.overview_models import OverviewProblem, OverviewResponse, Verdict
 
 PAUSE_SECONDS = 0.5
 _LEVELS = ("healthy", "warning", "critical")
@@ -57,6 +58,12 @@ class Report(NamedTuple):
         checks = [check for check in self.checks.values() if not check.failure] or self.checks.values()
         verdicts = [check.overview.verdict for check in checks if check.overview is not None]
         return max(verdicts, key=lambda verdict: _LEVELS.index(verdict.level), default=None)
+
+    @property
+    def open_cluster(self) -> OverviewProblem | None:
+        """The report that the cluster serves anonymous clients. It does not fail the check."""
+        problems = (problem for check in self.checks.values() if check.overview for problem in check.overview.problems)
+        return next((problem for problem in problems if problem.code == OPEN_CLUSTER.name), None)
 
     @property
     def failure(self) -> str:
@@ -88,7 +95,8 @@ def health(
 
     The check passes if every endpoint is ready, and reports the verdict Healthy for the same cluster. A member is ready
     if it is a voter that can serve a linearizable read, which needs a quorum. The verdict is the first line of
-    `oarlock top`. If authentication is enabled, any valid client token is sufficient.
+    `oarlock top`. If authentication is enabled, any valid client token is sufficient. An open cluster gets a
+    warning on stderr, unless its owner has opted out of authentication.
 
     The exit code is 0 if the check passes. It is 1 if an endpoint is unreachable or not ready, or if the cluster is
     degraded. It is 2 for a usage error, and 3 if a wrong URL, certificate or token prevents the check.
@@ -113,6 +121,8 @@ def health(
         text = f"the health cannot be checked: {error}"
         raise CommandError(text, UNKNOWN, reason=error.reason, problem=error.problem) from None
     print_result(_format(report, output))
+    if (problem := report.open_cluster) is not None:
+        print_note(f"warning: {problem.summary}. {problem.detail} {problem.remedy}")
     if report.failure:
         raise typer.Exit(FAILED)
 

@@ -497,6 +497,15 @@ MEMORY_LIMIT_SMALL: Final = Problem(
     "Raise spec.resources.limits.memory.",
     "Raise the memory limit of the container or systemd unit, and restart the member.",
 )
+OPEN_CLUSTER: Final = Problem(
+    "open_cluster",
+    "notice",
+    "OarlockClusterDegraded",
+    "Anyone who can reach a client port can read and change all data.",
+    "Give each application a RaftUser, and set spec.auth.enabled to true. To keep the cluster open, set it to false.",
+    "Give each application a token with `oarlock cluster credentials`, and run `oarlock auth enable`. To keep the "
+    "cluster open, run `oarlock auth disable`.",
+)
 UNKNOWN_VARIABLE: Final = Problem(
     "unknown_variable",
     "notice",

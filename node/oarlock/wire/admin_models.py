@@ -565,6 +565,11 @@ class StatusResponse(_Response):
     def has_lost_data(self) -> bool:
         return self.known_cluster is not None and self.known_cluster.lost_node_id is not None
 
+    @property
+    def is_embedded(self) -> bool:
+        """Whether the member is embedded in a user's application. Such a member has no separate client port."""
+        return self.client_url == self.peer_url
+
     def peer_urls(self) -> list[tuple[str, str]]:
         """Returns the node ID and peer URL of each configured member that a tool may contact.
 

@@ -98,3 +98,29 @@ def test_request_that_ignores_its_timeout_fails_the_check() -> None:
         report = health._check_all({"http://a": client}, 0.01, with_overview=False)
         released.set()
     assert report.checks["http://a"].failure == "http://a did not respond within 0.01 s"
+
+
+CLIENT_CA = {"access_rights": False, "client_authorities": ["0" * 16]}
+OPEN = {"access_rights": False}
+
+
+@pytest.mark.parametrize(
+    ("members", "is_reported"),
+    [
+        pytest.param((OPEN, OPEN, OPEN), True, id="open"),
+        pytest.param((CLIENT_CA, CLIENT_CA, OPEN), True, id="one member without the client CA"),
+        pytest.param(({}, {}, {}), False, id="authentication"),
+        pytest.param((CLIENT_CA, CLIENT_CA, CLIENT_CA), False, id="client CA"),
+        pytest.param((OPEN | {"auth_opted_out": True}, OPEN, OPEN), False, id="opt-out beside earlier releases"),
+        pytest.param((OPEN | {"client_url": "http://a:2380"}, OPEN, OPEN), False, id="embedded"),
+    ],
+)
+def test_open_cluster_gets_a_warning_and_still_passes(
+    monkeypatch: pytest.MonkeyPatch, members: tuple[dict[str, object], ...], is_reported: bool
+) -> None:
+    view = overview(observe(**dict(zip("abc", members, strict=True))))
+    monkeypatch.setattr(health, "connect", lambda urls, *_: mocked(urls, member(view)))
+    result = run("health", "-e", "http://m1")
+    assert (result.exit_code, json.loads(result.stdout)["summary"]) == (0, "Healthy: tolerates 1 failure")
+    assert [problem.code for problem in view.problems] == ["open_cluster"] * is_reported
+    assert ("`oarlock auth enable`" in result.stderr) is is_reported

@@ -58,7 +58,7 @@ def find_problems(
 ) -> list[OverviewProblem]:
     """Returns the problems, with the most severe problem first."""
     symptoms = [*_quorum_problems(observation), *_notices(observation.time_ms, events, samples)]
-    symptoms += _machine_problems(observation)
+    symptoms += [*_machine_problems(observation), *_open_cluster(observation)]
     for report in observation.reports:
         if (status := report.current) is None:
             symptoms.append(_missing_status(observation, report))
@@ -203,6 +203,15 @@ def _state_problems(observation: Observation, status: StatusResponse) -> Iterato
     elif behind > LAG_ENTRIES:
         detail = f"The member has not acknowledged {behind:,} committed entries."
         yield Symptom(problems.COMMIT_LAG, member, f"{name} is behind the leader", detail)
+
+
+def _open_cluster(observation: Observation) -> Iterator[Symptom]:
+    """Takes the replicated setting from this member, because a member of release 0.7.0 reports no opt-out."""
+    own = observation.own
+    if own.state is not State.PARTICIPATING or own.access_rights or own.auth_opted_out or own.is_embedded:
+        return
+    if not all(status.client_authorities for status in observation.statuses.values()):
+        yield Symptom(problems.OPEN_CLUSTER, None, "The cluster serves clients without authentication", "")
 
 
 def _unknown_variables(status: StatusResponse) -> Iterator[Symptom]:

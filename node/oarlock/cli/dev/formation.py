@@ -59,6 +59,7 @@ def _join(admin: AdminClient, first_url: str, statuses: list[StatusResponse]) ->
         check_no_known_cluster({status.peer_url: status for status in statuses})
         body = {"request_id": secrets.token_hex(8), "cluster_id": "dev", "min_voters": len(statuses)}
         body["force_empty"] = True  # Only these members have the token, so there is no contact to wait for.
+        body["authentication"] = False
         admin.post(first_url, "/admin/bootstrap", body, BootstrapResponse, what="the bootstrap")
         newcomers = newcomers[1:]
     elif newcomers:  # A newcomer may listen on the port that another member had in the previous run.
