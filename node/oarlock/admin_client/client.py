@@ -235,7 +235,7 @@ class AdminClient:
         except httpx.HTTPError as e:
             raise CallError(f"{what}: {no_response(url, e, write=True)}", unknown=True, reason="no_answer") from None
         self.check(url, response, write=True)
-        if response.status_code != 200:
+        if response.status_code not in (200, 201):
             raise call_error(response, write=True, url=url)
         try:
             return response_type.model_validate_json(response.content)

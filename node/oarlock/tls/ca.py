@@ -1,4 +1,4 @@
-"""Creates CAs and issues certificates for the Kubernetes operator, for `oarlock dev --tls` and for tests.
+"""Creates CAs and issues certificates for the Kubernetes operator, for the `oarlock` command and for tests.
 
 The functions take and return PEM. They receive the current time as an argument and do not access any file.
 """
@@ -14,13 +14,15 @@ from typing import NamedTuple
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from oarlock.tls.contexts import parse_certificates
 
 MAX_COMMON_NAME_BYTES = 64  # RFC 5280
 MAX_INTERMEDIATES = 10  # in one chain
+
+_Signer = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
 
 class KeyPair(NamedTuple):
@@ -45,10 +47,8 @@ def key_matches(pair: KeyPair) -> bool:
 
 @lru_cache(maxsize=4096)
 def can_issue(pair: KeyPair) -> bool:
-    """Returns True if `issue` can use this CA, which requires an elliptic curve key that matches the certificate."""
-    return key_matches(pair) and isinstance(
-        serialization.load_pem_private_key(pair.key, None), ec.EllipticCurvePrivateKey
-    )
+    """Returns True if `issue` can use this CA, which requires a matching elliptic curve or RSA key."""
+    return key_matches(pair) and isinstance(serialization.load_pem_private_key(pair.key, None), _Signer)
 
 
 def is_signed_by_any(certificate: bytes, authorities: bytes) -> bool:
@@ -108,8 +108,8 @@ def issue(authority: KeyPair, name: str, hosts: Sequence[str], now: datetime.dat
     """
     issuer = x509.load_pem_x509_certificate(authority.certificate)
     signer = serialization.load_pem_private_key(authority.key, None)
-    if not isinstance(signer, ec.EllipticCurvePrivateKey):
-        raise ValueError("the CA's private key is not an elliptic curve key")
+    if not isinstance(signer, _Signer):
+        raise ValueError("the CA's private key is neither an elliptic curve key nor an RSA key")
     key = ec.generate_private_key(ec.SECP256R1())
     uses = [*([ExtendedKeyUsageOID.SERVER_AUTH] if hosts else []), ExtendedKeyUsageOID.CLIENT_AUTH]
     builder = (
@@ -136,7 +136,7 @@ def _certificate_builder(
     subject: x509.Name,
     key: ec.EllipticCurvePublicKey,
     issuer: x509.Name,
-    signer: ec.EllipticCurvePublicKey,
+    signer: ec.EllipticCurvePublicKey | rsa.RSAPublicKey,
     now: datetime.datetime,
     days: float,
 ) -> x509.CertificateBuilder:
@@ -153,9 +153,7 @@ def _certificate_builder(
     )
 
 
-def _sign_certificate(
-    builder: x509.CertificateBuilder, signer: ec.EllipticCurvePrivateKey, key: ec.EllipticCurvePrivateKey
-) -> KeyPair:
+def _sign_certificate(builder: x509.CertificateBuilder, signer: _Signer, key: ec.EllipticCurvePrivateKey) -> KeyPair:
     encoding, form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
     certificate = builder.sign(signer, hashes.SHA256()).public_bytes(encoding)
     return KeyPair(certificate, key.private_bytes(encoding, form, serialization.NoEncryption()))

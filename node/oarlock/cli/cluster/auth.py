@@ -34,12 +34,53 @@ from oarlock.client.diagnostics import call_error
 from oarlock.cluster.token import generate_client_token
 from oarlock.wire.auth_models import AuthResponse, TokenName, TokensResponse
 
-auth = typer.Typer(help="Enable or disable client authentication. It is disabled by default.", no_args_is_help=True)
+auth = typer.Typer(help="Enable or disable client authentication.", no_args_is_help=True)
 token = typer.Typer(help="Manage client tokens and their permissions.", no_args_is_help=True)
 
 NONE: list[str] = []
 
 NameArgument = Annotated[str, typer.Argument(help="Name of the token.", show_default=False)]
+ReadOption = Annotated[
+    list[str], typer.Option(help="Allow reading the keys with this prefix; '' matches all keys. Repeatable.")
+]
+WriteOption = Annotated[
+    list[str], typer.Option(help="Allow writing, deleting and locking the keys with this prefix. Repeatable.")
+]
+LockOption = Annotated[
+    list[str], typer.Option(help="Allow using the locks and elections whose names have this prefix. Repeatable.")
+]
+CallOption = Annotated[
+    list[str],
+    typer.Option(help="Allow calling this command or query of your own state machine; '*' matches all. Repeatable."),
+]
+AdminOption = Annotated[
+    bool, typer.Option("--admin", help="Allow everything, including token management, snapshots and compaction.")
+]
+
+
+def checked_permissions(
+    read: list[str], write: list[str], lock: list[str], call: list[str], *, admin: bool
+) -> dict[str, Any]:
+    """Returns the permissions as fields of a `TokenRequest`, and warns of likely mistakes. Raises CommandError."""
+    if not (read or write or lock or call or admin):
+        raise CommandError(
+            "the token would have no permissions: give --read, --write, --lock, --call or --admin", USAGE
+        )
+    for target in call or ():
+        if target != "*" and ("," in target or "*" in target):
+            raise CommandError(
+                f"--call {target!r} would match nothing: repeat --call for each name, or give '*' for all names", USAGE
+            )
+    for option, prefixes in {"--read": read, "--write": write, "--lock": lock}.items():
+        for prefix in prefixes:
+            if "," in prefix or "*" in prefix:
+                print_note(
+                    f"warning: {option} {prefix!r} is one literal prefix, in which ',' and '*' have no special meaning."
+                    f" Repeat {option} for each prefix, and give no wildcard."
+                )
+    targets = {"read": read, "write": write, "lock": lock, "call": call}
+    lists = {kind: [argument_text(target, f"--{kind}") for target in names] for kind, names in targets.items()}
+    return {"admin": admin, **lists}
 
 
 def checked_name(name: str) -> str:
@@ -107,7 +148,8 @@ def disable(
 ) -> None:
     """Disable authentication, so that every client has full access.
 
-    Existing tokens are kept, but are ignored until authentication is enabled again.
+    Existing tokens are kept, but are ignored until authentication is enabled again. The cluster records this choice, so
+    `oarlock health` and the console no longer report it as open.
 
     Examples:
 
@@ -158,24 +200,11 @@ def create(
     name: NameArgument,
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
-    read: Annotated[
-        list[str], typer.Option(help="Allow reading the keys with this prefix; '' matches all keys. Repeatable.")
-    ] = NONE,
-    write: Annotated[
-        list[str], typer.Option(help="Allow writing, deleting and locking the keys with this prefix. Repeatable.")
-    ] = NONE,
-    lock: Annotated[
-        list[str], typer.Option(help="Allow using the locks and elections whose names have this prefix. Repeatable.")
-    ] = NONE,
-    call: Annotated[
-        list[str],
-        typer.Option(
-            help="Allow calling this command or query of your own state machine; '*' matches all. Repeatable."
-        ),
-    ] = NONE,
-    admin: Annotated[
-        bool, typer.Option("--admin", help="Allow everything, including token management, snapshots and compaction.")
-    ] = False,
+    read: ReadOption = NONE,
+    write: WriteOption = NONE,
+    lock: LockOption = NONE,
+    call: CallOption = NONE,
+    admin: AdminOption = False,
     certificate: Annotated[
         bool,
         typer.Option(
@@ -199,30 +228,9 @@ def create(
 
       oarlock token create kube-apiserver-etcd-client --certificate --admin
     """
-    if not (read or write or lock or call or admin):
-        raise CommandError(
-            "the token would have no permissions: give --read, --write, --lock, --call or --admin", USAGE
-        )
-    for target in call or ():
-        if target != "*" and ("," in target or "*" in target):
-            raise CommandError(
-                f"--call {target!r} would match nothing: repeat --call for each name, or give '*' for all names", USAGE
-            )
-    for option, prefixes in {"--read": read, "--write": write, "--lock": lock}.items():
-        for prefix in prefixes:
-            if "," in prefix or "*" in prefix:
-                print_note(
-                    f"warning: {option} {prefix!r} is one literal prefix, in which ',' and '*' have no special meaning."
-                    f" Repeat {option} for each prefix, and give no wildcard."
-                )
+    permissions = checked_permissions(read, write, lock, call, admin=admin)
     secret, digest = new_token(name)
-    body: dict[str, Any] = {
-        "name": name,
-        "admin": admin,
-        **({"certificate": True} if certificate else {"sha256": digest}),
-    }
-    for permission, names in {"read": read, "write": write, "lock": lock, "call": call}.items():
-        body[permission] = [argument_text(target, f"--{permission}") for target in names]
+    body = {"name": name, **({"certificate": True} if certificate else {"sha256": digest}), **permissions}
     if ttl is not None:
         body["ttl_seconds"] = ttl
     client = connect(endpoint, client_token)

@@ -20,7 +20,7 @@ from oarlock.cli.safe_text import plural
 from oarlock.client.diagnostics import call_error, check_port, connect_failed, no_response, problem_of
 from oarlock.cluster.revision_jump import EXTRACTED_NEEDS_JUMP, RevisionJump
 from oarlock.errors import CallError
-from oarlock.wire.admin_models import BootstrapResponse, RestoreModel, State, StatusResponse
+from oarlock.wire.admin_models import BootstrapResponse, RestoreModel, State
 
 NOT_EMPTY_CODES = ("already_bootstrapped", "not_idle")
 EMBEDDED_ADVICE = (
@@ -70,7 +70,7 @@ def request(admin: AdminClient, url: str, body: dict[str, Any], restore: dict[st
         return admin.post(url, "/admin/bootstrap", {**body, "restore": restore}, BootstrapResponse, what=description)
     except CallError as e:
         status = admin.try_status(url) if e.problem.get("code") in NOT_EMPTY_CODES else None
-        if status is None or not is_embedded(status):
+        if status is None or not status.is_embedded:
             raise
         raise CallError(f"{e} {EMBEDDED_ADVICE}", reason=e.reason, problem=e.problem) from None
 
@@ -112,10 +112,7 @@ def advise(backup: BackupFile, options: RestoreOptions, *, enables_auth: bool) -
     if options.keep_tokens:
         return
     if access.on:
-        yield (
-            "authentication is enabled, and the tokens in the backup are not valid: run `oarlock auth enable` to issue"
-            " an administrator token"
-        )
+        yield f"authentication is enabled, and the tokens in the backup are not valid, but {CREDENTIALS_ADVICE}"
     users = sum(token.is_user for token in access.tokens.values())
     if users or access.roles:
         yield (
@@ -136,13 +133,13 @@ def _missing_tokens_note(*, has_users: bool) -> str:
     """
     if has_users:
         return (
-            "authentication is enabled, and the cluster has no tokens: when all members have joined, run `oarlock auth"
-            " enable` to issue an administrator token. To keep etcd's users, roles and passwords instead, restore with"
+            "authentication is enabled, and the cluster has no tokens: when all members have joined, run `oarlock"
+            " cluster credentials DIRECTORY --admin`. To keep etcd's users, roles and passwords instead, restore with"
             " --keep-tokens"
         )
     return (
         "authentication is enabled, because it was enabled in the Oarlock cluster that exported this data. The new"
-        " cluster has no tokens. When all members have joined, run `oarlock auth enable` and create the tokens again,"
+        " cluster has no tokens. When all members have joined, create them again with `oarlock cluster credentials`,"
         " or run `oarlock auth disable`"
     )
 
@@ -167,8 +164,3 @@ def _send(admin: AdminClient, url: str, backup: BackupFile) -> None:
             return
         if not problem_of(response).get("retryable") or not admin.pause():
             raise call_error(response, write=True, url=url)
-
-
-def is_embedded(status: StatusResponse) -> bool:
-    """Returns True if the member is embedded in a user's application. Such a member has no separate client port."""
-    return status.client_url == status.peer_url

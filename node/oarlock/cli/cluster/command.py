@@ -1,4 +1,4 @@
-"""Implements `oarlock cluster`, which bootstraps a cluster, optionally from saved data, or recovers a lost quorum."""
+"""Implements `oarlock cluster`, which creates a cluster, optionally from saved data, or recovers a lost quorum."""
 
 from __future__ import annotations
 
@@ -23,6 +23,8 @@ from oarlock.cli.backup.revision_options import BumpRevisionOption, MinRevisionO
 from oarlock.cli.cluster import bootstrap_from_backup, protection
 from oarlock.cli.cluster.bootstrap_from_archive import ArchivePoint, restore_point
 from oarlock.cli.cluster.bootstrap_from_backup import RestoreOptions
+from oarlock.cli.cluster.certificates import certificates
+from oarlock.cli.cluster.credentials import credentials
 from oarlock.cli.cluster.formation import RESUME, Created, form_cluster, read_statuses
 from oarlock.cli.cluster.recover import recover_cluster
 from oarlock.cli.cluster.running_cluster import check_no_running_cluster
@@ -34,14 +36,16 @@ from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.wire.admin_models import MAX_VOTERS, BootstrapResponse
 
-app = typer.Typer(help="Create a cluster, or recover from a loss of quorum.", no_args_is_help=True)
+app = typer.Typer(help="Create a cluster and its credentials, or recover from a loss of quorum.", no_args_is_help=True)
 
 
 @app.callback()
 def group() -> None:
-    """Create a cluster, or recover from a loss of quorum."""
+    """Create a cluster and its credentials, or recover from a loss of quorum."""
 
 
+app.command("certificates", cls=OutputCommand)(certificates)
+app.command("credentials", cls=OutputCommand)(credentials)
 app.command("recover", cls=OutputCommand)(recover_cluster)
 
 

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from oarlock.admin_client.client import AdminClient, after_change
 from oarlock.admin_client.first_member import check_no_known_cluster, member_to_bootstrap
 from oarlock.admin_client.membership_edits import member_of
-from oarlock.cli.cluster.bootstrap_from_backup import EMBEDDED_ADVICE, NOT_EMPTY_CODES, is_embedded
+from oarlock.cli.cluster.bootstrap_from_backup import EMBEDDED_ADVICE, NOT_EMPTY_CODES
 from oarlock.cli.cluster.member import add_member
 from oarlock.cli.cluster.protection import check_advertised_urls
 from oarlock.cli.cluster.running_cluster import check_no_running_cluster
@@ -96,7 +96,7 @@ def not_empty(url: str, status: StatusResponse, members: dict[str, StatusRespons
         " To change that cluster, use `oarlock member add` or `oarlock member replace`. To resume an interrupted run,"
         " repeat its options and members. With --archive, also use the same host, user and TMPDIR"
     )
-    return CommandError(f"{text}. {EMBEDDED_ADVICE}" if is_embedded(status) else text, reason="other_cluster")
+    return CommandError(f"{text}. {EMBEDDED_ADVICE}" if status.is_embedded else text, reason="other_cluster")
 
 
 def read_statuses(admin: AdminClient, urls: Sequence[str]) -> dict[str, StatusResponse]:

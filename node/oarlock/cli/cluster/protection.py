@@ -16,7 +16,7 @@ from oarlock.cluster.token import check_new_token
 from oarlock.wire.admin_models import StatusResponse
 
 CREDENTIALS_ADVICE = (
-    "every client needs a token: create the administrator's credentials with `oarlock cluster credentials`"
+    "every client needs a token: run `oarlock cluster credentials DIRECTORY --admin` to create the first"
 )
 _TLS_REMEDY = (
     "Create certificates with `oarlock cluster certificates`, and start the members with them. To create a cluster"
