@@ -43,7 +43,7 @@ FROM runtime AS node
 LABEL org.opencontainers.image.title="oarlock" org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=node-venv /opt/oarlock /opt/oarlock
 # Docker gives a new volume the owner of its mount point.
-RUN install -d -o 65532 -g 65532 /var/lib/oarlock
+RUN install -d -o 65532 -g 65532 /var/lib/oarlock /etc/oarlock
 ENV PATH=/opt/oarlock/bin:/usr/local/bin:/usr/bin:/bin HOME=/tmp LOGNAME=oarlock \
     PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 USER 65532:65532

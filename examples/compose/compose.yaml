@@ -1,7 +1,9 @@
-# Runs three members on one host. docs/run/hosts.md explains how to build the image and create the token.
+# Runs three members with TLS and authentication on one host. docs/run/hosts.md explains how to build the image.
 #
-#   docker compose up --detach          # Start the members.
-#   docker compose run --rm bootstrap   # Create the cluster. Run this command only once.
+#   docker compose run --rm certificates   # Create the certificates and the cluster token, or renew the certificates.
+#   docker compose up --detach             # Start the members.
+#   docker compose run --rm bootstrap      # Create the cluster. Run this command only once.
+#   docker compose run --rm credentials    # Create the administrator's credentials, or replace their token.
 #
 # `make dashboard` performs all these steps, and adds Prometheus and Grafana from the profile `monitoring`.
 name: oarlock
@@ -10,17 +12,26 @@ x-container: &container
   image: localhost/oarlock/node:0.8.0
   pull_policy: never
   init: true
-  secrets: [token]
-  security_opt: [label=disable]  # SELinux would otherwise deny access to the files that are mounted from the host.
+  environment: &environment
+    OARLOCK_CLUSTER_TOKEN_FILE: /etc/oarlock/token
+    OARLOCK_CA_FILE: /etc/oarlock/ca.pem
+    OARLOCK_PEERS: https://m1:2380,https://m2:2380,https://m3:2380
+
+x-task: &task
+  <<: *container
+  profiles: [manual]
+  volumes: ["secrets:/etc/oarlock"]
 
 x-member: &member
   <<: *container
   restart: unless-stopped
   stop_grace_period: 30s
   environment:
+    <<: *environment
     OARLOCK_SCOPE: compose
     OARLOCK_DATA_DIR: /var/lib/oarlock
-    OARLOCK_CLUSTER_TOKEN_FILE: /run/secrets/token
+    OARLOCK_TLS_CA: /etc/oarlock/ca.pem
+    OARLOCK_CREDENTIALS: /etc/oarlock/administrator  # for `docker compose exec`
     OARLOCK_LISTEN_CLIENT: ":2379"
     OARLOCK_LISTEN_PEER: ":2380"
     OARLOCK_LISTEN_OPS: ":2381"
@@ -48,32 +59,43 @@ x-member: &member
 services:
   m1:
     <<: *member
-    command: serve --name m1 --peer-url http://m1:2380 --client-url http://m1:2379
-    ports: ["127.0.0.1:2379:2379"]
-    volumes: ["m1:/var/lib/oarlock"]
+    command: >-
+      serve --name m1 --peer-url https://m1:2380 --client-url https://m1:2379
+      --tls-cert /etc/oarlock/m1/member.pem --tls-key /etc/oarlock/m1/member.key
+    ports: ["127.0.0.1:2379:2379", "127.0.0.1::2381"]
+    volumes: ["m1:/var/lib/oarlock", "secrets:/etc/oarlock:ro"]
   m2:
     <<: *member
-    command: serve --name m2 --peer-url http://m2:2380 --client-url http://m2:2379
-    ports: ["127.0.0.1:2389:2379"]
-    volumes: ["m2:/var/lib/oarlock"]
+    command: >-
+      serve --name m2 --peer-url https://m2:2380 --client-url https://m2:2379
+      --tls-cert /etc/oarlock/m2/member.pem --tls-key /etc/oarlock/m2/member.key
+    ports: ["127.0.0.1:2389:2379", "127.0.0.1::2381"]
+    volumes: ["m2:/var/lib/oarlock", "secrets:/etc/oarlock:ro"]
   m3:
     <<: *member
-    command: serve --name m3 --peer-url http://m3:2380 --client-url http://m3:2379
-    ports: ["127.0.0.1:2399:2379"]
-    volumes: ["m3:/var/lib/oarlock"]
+    command: >-
+      serve --name m3 --peer-url https://m3:2380 --client-url https://m3:2379
+      --tls-cert /etc/oarlock/m3/member.pem --tls-key /etc/oarlock/m3/member.key
+    ports: ["127.0.0.1:2399:2379", "127.0.0.1::2381"]
+    volumes: ["m3:/var/lib/oarlock", "secrets:/etc/oarlock:ro"]
+
+  certificates:
+    <<: *task
+    command: cluster certificates /etc/oarlock m1 m2 m3 --also 127.0.0.1 --also localhost
 
   # The profile keeps `docker compose up` from starting this service. If it ran at every start, it would replace a
   # cluster that has lost its volumes with an empty one. Never enable the profile, or make a service depend on this one.
   bootstrap:
-    <<: *container
-    profiles: [manual]
-    command: cluster bootstrap --peer http://m1:2380,http://m2:2380,http://m3:2380
-    environment:
-      OARLOCK_TOKEN_FILE: /run/secrets/token
+    <<: *task
+    command: cluster bootstrap --peer https://m1:2380,https://m2:2380,https://m3:2380
+
+  credentials:
+    <<: *task
+    command: cluster credentials /etc/oarlock/administrator --admin
 
   prometheus:
     image: prom/prometheus:v3.13.7
-    security_opt: [label=disable]
+    security_opt: [label=disable]  # SELinux would otherwise deny access to the files that are mounted from the host.
     profiles: [monitoring]
     restart: unless-stopped
     ports: ["127.0.0.1:${PROMETHEUS_PORT:-9090}:9090"]
@@ -107,11 +129,8 @@ services:
       GF_PLUGINS_PUBLIC_KEY_RETRIEVAL_DISABLED: "true"
       GF_SECURITY_DISABLE_GRAVATAR: "true"
 
-secrets:
-  token:
-    file: secrets/token
-
 volumes:
+  secrets:
   m1:
   m2:
   m3:

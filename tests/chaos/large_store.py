@@ -27,7 +27,7 @@ from benchmarks.harness.probes import disk_usage
 from benchmarks.large_store.objects import Objects, keys_for
 from benchmarks.large_store.usage import longest_iteration, sync_files
 from tests.chaos.cgroups import MemoryLimit, memory_limit
-from tests.support.process_cluster import OARLOCK, MemberProcess, ProcessCluster
+from tests.support.process_cluster import OARLOCK, OPEN_BOOTSTRAP, MemberProcess, ProcessCluster
 from tests.support.waiting import async_wait_until
 from tools.ci import tiers
 
@@ -216,7 +216,7 @@ async def back_up_and_restore(cluster: LimitedCluster) -> None:
     await cluster.answering("e")
     async with cluster.phase("restore", elections=1):
         target = ("--peer", restored.peer_url, "--token-file", cluster.token_file)
-        await output_of(*OARLOCK, "cluster", "bootstrap", "--from", backup, *target)
+        await output_of(*OARLOCK, *OPEN_BOOTSTRAP, "--from", backup, *target)
         await cluster.ready("e", seconds=PHASE_SECONDS)
         await cluster.objects("e").run("count-objects")
         await cluster.objects("e").run("read-objects --total=200 --page-size=100")

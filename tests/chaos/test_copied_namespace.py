@@ -25,7 +25,7 @@ from tests.integration.support.copied_directories import (
     keys_of,
     writing,
 )
-from tests.support.process_cluster import PROGRAM, MemberProcess, ProcessCluster, free_ports
+from tests.support.process_cluster import OPEN_BOOTSTRAP, PROGRAM, MemberProcess, ProcessCluster, free_ports
 from tests.support.releases import python
 
 from oarlock.cli.dev.ca import DevCa
@@ -103,7 +103,7 @@ async def production(root: pathlib.Path, program: Sequence[str], *, tls: bool = 
     site = Site(root, tls=tls)
     try:
         await site.start(site.prod, program)
-        await site.oarlock(site.prod, "cluster", "bootstrap")
+        await site.oarlock(site.prod, *OPEN_BOOTSTRAP)
         for name in NAMES[1:]:
             await site.oarlock(site.prod, "member", "add", site.prod.members[name].peer_url)
         await site.prod.participating(*NAMES)

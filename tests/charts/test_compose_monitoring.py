@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shutil
-import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,7 +12,7 @@ import pytest
 import yaml
 from tests.e2e.prometheus import Prometheus, serving
 from tests.support import grafana
-from tests.support.compose_processes import MEMBERS, ROOT, SERVICES, TOKEN, Project
+from tests.support.compose_processes import CERTIFICATES, MEMBERS, ROOT, SERVICES, Project
 from tests.support.waiting import wait_until
 from tools.laptop.dashboard import DASHBOARD
 
@@ -32,11 +31,12 @@ def project(tmp_path: Path) -> Iterator[Project]:
     if not shutil.which("prometheus"):
         pytest.skip("needs Prometheus (Debian: prometheus)")
     project = Project(tmp_path)
-    subprocess.run(["bash", "-ec", TOKEN], cwd=tmp_path, check=True)
+    project.run(CERTIFICATES)
     with project.up():
         project.wait_for_state("Idle")
         assert not any(map(project.is_healthy, MEMBERS))  # These failed checks must not count as client errors.
         project.run("docker compose run --rm bootstrap")
+        project.run("docker compose run --rm credentials")
         yield project
 
 

@@ -24,7 +24,9 @@ pytestmark = pytest.mark.timeout(TEST_SECONDS)
 SERVICES = yaml.safe_load((ROOT / "examples/compose/compose.yaml").read_text())["services"]
 IMAGE = SERVICES["m1"]["image"]
 MEMBERS = ("m1", "m2", "m3")
-URLS = [f"http://127.0.0.1:{port}" for port in (2379, 2389, 2399)]
+PORTS = (2379, 2389, 2399)
+URLS = [f"https://127.0.0.1:{port}" for port in PORTS]
+CURL = 'curl --cacert secrets/ca.crt -H "Authorization: Bearer $(cat secrets/token)"'
 COMPOSE = "docker compose --project-directory examples/compose"
 # Like the official image, this image runs as an unprivileged user, with these paths.
 PROMETHEUS = """
@@ -58,7 +60,7 @@ def box(workstation: Sandbox) -> Iterator[Sandbox]:
     workstation.run("""
         for id in $(docker ps --all --quiet); do docker logs --tail 100 $id; docker rm --force $id; done
         docker volume prune --all --force
-        rm -rf secrets examples/compose/{secrets,compose.override.yaml}""")
+        rm -rf secrets examples/compose/{.created,compose.override.yaml}""")
 
 
 def check_orphan_is_reaped(box: Sandbox, container: str) -> None:
@@ -92,6 +94,7 @@ def node_ids(box: Sandbox) -> dict[str, str]:
 def follow_compose_guide(box: Sandbox) -> None:
     assert box.run("".join(blocks("run/hosts.md", "Run with Docker Compose"))).count("  voter  ") == 3
     wait_for_health(box, m1="healthy", m2="healthy", m3="healthy")
+    box.run(f"{COMPOSE} cp m1:/etc/oarlock/administrator secrets")
 
 
 def test_single_member_starts_from_the_pasted_block_and_stops_at_any_time(box: Sandbox) -> None:
@@ -100,7 +103,9 @@ def test_single_member_starts_from_the_pasted_block_and_stops_at_any_time(box: S
     check_orphan_is_reaped(box, "m1")
     check_early_stop(box, "m1")
     box.run("docker exec m1 oarlock health --wait 2m")
-    assert box.run(f"curl -fsS {URLS[0]}/v1/kv/greeting") == "hello"
+    box.run("docker cp m1:/etc/oarlock/administrator secrets")
+    assert box.run(f"{CURL} -fsS {URLS[0]}/v1/kv/greeting") == "hello"
+    assert json.loads(box.run(f"curl --cacert secrets/ca.crt -sS {URLS[0]}/v1/kv/greeting"))["status"] == 401
 
 
 def test_playground_is_usable_through_its_published_ports(box: Sandbox) -> None:
@@ -111,7 +116,7 @@ def test_playground_is_usable_through_its_published_ports(box: Sandbox) -> None:
     assert published_hosts(box) == {"127.0.0.1"}
     assert "<html" in box.run(f"curl -fsS {console}/console/")
     box.run(f"curl -fsS -X PUT -H 'Origin: {console}' -d hello {console}/v1/kv/greeting")
-    assert [box.run(f"curl -fsS {url}/v1/kv/greeting") for url in URLS] == ["hello"] * 3
+    assert [box.run(f"curl -fsS http://127.0.0.1:{port}/v1/kv/greeting") for port in PORTS] == ["hello"] * 3
     for header in ("Host: other.example:2388", "Origin: http://other.example"):
         assert json.loads(box.run(f"curl -sS -H '{header}' {console}/playground"))["status"] == 403
     sockets = box.run("nsenter --net --target $(docker inspect --format '{{.State.Pid}}' playground) ss -ltn", "root")
@@ -123,26 +128,27 @@ def test_playground_is_usable_through_its_published_ports(box: Sandbox) -> None:
 def test_compose_cluster_keeps_its_data_through_restarts(box: Sandbox) -> None:
     follow_compose_guide(box)
     check_orphan_is_reaped(box, "oarlock-m1-1")
-    client = f"docker run --rm -i --network host -e OARLOCK_ENDPOINTS={','.join(URLS)} --entrypoint python {IMAGE}"
+    credentials = "--volume oarlock_secrets:/etc/oarlock:ro --env OARLOCK_CREDENTIALS=/etc/oarlock/administrator"
+    client = f"docker run --rm -i --network oarlock_default {credentials} --entrypoint python {IMAGE}"
     with box.writing(client):
         for member in MEMBERS:
             box.run(f"{COMPOSE} restart {member}; {COMPOSE} up --wait")
     check_early_stop(box, "oarlock-m1-1")
     box.run(f"{COMPOSE} down; {COMPOSE} up --wait; {COMPOSE} run --rm bootstrap")
-    assert [box.run(f"curl -fsS {url}/v1/kv/greeting") for url in URLS] == ["hello"] * 3
+    assert [box.run(f"{CURL} -fsS {url}/v1/kv/greeting") for url in URLS] == ["hello"] * 3
 
 
 def test_compose_member_is_unhealthy_without_its_volume_or_a_quorum(box: Sandbox) -> None:
     follow_compose_guide(box)
     lost = node_ids(box)["m1"]
     box.run(f"{COMPOSE} rm --stop --force m1; docker volume rm oarlock_m1; {COMPOSE} up --detach")
-    box.wait_for(f"curl -sS {URLS[0]}/readyz | grep Idle")  # The member reports Replaying for a moment.
+    box.wait_for(f"{CURL} -sS {URLS[0]}/readyz | grep Idle")  # The member reports Replaying for a moment.
     wait_for_health(box, m1="unhealthy", m2="healthy", m3="healthy")
     assert box.attempt(f"{COMPOSE} exec m2 oarlock health").returncode == 1
     bootstrap = box.attempt(f"{COMPOSE} run --rm bootstrap")
     assert (bootstrap.returncode, "member replace" in bootstrap.stderr) == (1, True), bootstrap.stderr
 
-    box.run(f"{COMPOSE} exec m2 oarlock member replace {lost} http://m1:2380")
+    box.run(f"{COMPOSE} exec m2 oarlock member replace {lost} https://m1:2380")
     wait_for_health(box, m1="healthy")
     assert box.run(f"{COMPOSE} exec m1 oarlock get greeting") == "hello"
 
@@ -199,4 +205,5 @@ def test_make_dashboard_feeds_prometheus_and_bootstraps_only_once(box: Sandbox) 
 
     box.run("docker volume rm oarlock_{m1,m2,m3}")
     assert "All members are empty" in box.attempt(make).stderr
-    assert all("Idle" in box.run(f"curl -sS {url}/readyz") for url in URLS)
+    box.run(f"{COMPOSE} cp m1:/etc/oarlock/administrator secrets")
+    assert all("Idle" in box.run(f"{CURL} -sS {url}/readyz") for url in URLS)

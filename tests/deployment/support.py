@@ -31,9 +31,9 @@ TEST_SECONDS = 1500
 wait_until = partial(waiting.wait_until, seconds=180, interval=1)
 
 
-def blocks(page: str, heading: str, language: str = "sh") -> list[str]:
+def blocks(page: str, heading: str, language: str = "sh", edition: manual.Edition = manual.CURRENT) -> list[str]:
     """Returns the code blocks below a heading of the second or third level."""
-    found = manual.code_blocks(manual.sections(manual.page(page).replace("\n### ", "\n## "))[heading], language)
+    found = manual.code_blocks(manual.sections(edition.page(page).replace("\n### ", "\n## "))[heading], language)
     assert found, f"the section {heading!r} of {page} has no commands"
     return found
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from tests.deployment.support import CHECKOUT, HERE, TEST_SECONDS, Sandbox, blocks, quote, sandbox
-from tests.support import releases
+from tests.support import manual, releases
 
 pytestmark = pytest.mark.timeout(TEST_SECONDS)
 
@@ -32,8 +33,13 @@ def unit_property(box: Sandbox, host: int, name: str) -> str:
 
 
 @contextlib.contextmanager
-def cluster(box: Sandbox, checkout: str) -> Iterator[None]:
+def cluster(box: Sandbox, checkout: str, edition: manual.Edition = manual.CURRENT) -> Iterator[None]:
     """Boots the hosts, and sets up a cluster from a checkout. In the end, the journals are added to the transcript."""
+
+    def step(number: int) -> str:
+        (heading,) = re.findall(rf"^### ({number}\. .*)", edition.page(PAGE), re.MULTILINE)
+        return "".join(blocks(PAGE, heading, edition=edition))
+
     box.run(f"cd {checkout}\n{INSTALL}", "root")
     box.run("ip link add lan up type bridge; ip address add 10.0.0.100/24 dev lan", "root")
     box.run(r"""
@@ -45,12 +51,11 @@ def cluster(box: Sandbox, checkout: str) -> Iterator[None]:
     for host in HOSTS:
         box.wait_for(on(host, "true"))
     try:
-        box.run("".join((f"cd {checkout}\n", *blocks(PAGE, "1. Create the certificates and the cluster token"))))
-        (start,) = blocks(PAGE, "2. Start the members")
+        box.run(f"PATH=$PATH:/opt/oarlock/bin; cd {checkout}\n{step(1)}")
         for host in HOSTS:
-            box.run(on(host, start.replace("name=m1 address=10.0.0.1", f"name=m{host} address=10.0.0.{host}")))
-        assert box.run(ADMIN + "".join(blocks(PAGE, "3. Bootstrap the cluster"))).count("  voter  ") == 3
-        assert box.run(ADMIN + "".join(blocks(PAGE, "4. Enable authentication"))).endswith("exit code 1")
+            box.run(on(host, step(2).replace("name=m1 address=10.0.0.1", f"name=m{host} address=10.0.0.{host}")))
+        assert box.run(ADMIN + step(3)).count("  voter  ") == 3
+        assert box.run(ADMIN + step(4)).endswith("exit code 1")
         yield
     finally:
         for host in HOSTS:
@@ -126,7 +131,7 @@ def test_upgrade_and_rollback_fail_no_write(tmp_path: Path) -> None:
     releases.extract(releases.NEWEST, tmp_path / "previous")
     with sandbox(tmp_path) as box:
         box.add_checkout(tmp_path / "previous", PREVIOUS)
-        with cluster(box, PREVIOUS):
+        with cluster(box, PREVIOUS, manual.Edition(tmp_path / "previous")):
             box.run(INSTALL, "root")
             for checkout, steps in ((CHECKOUT, hold + upgrade), (PREVIOUS, rollback)):
                 with box.writing(PYTHON):

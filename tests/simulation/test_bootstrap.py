@@ -107,6 +107,42 @@ def test_run_can_be_resumed_after_a_power_cut_at_any_file_operation(victim: int)
     assert any("identity" in operation for operation in cut.operations)
 
 
+def check_closed(cluster: ScriptedCluster, context: object) -> None:
+    """A member that has any log entry must not consider the cluster open, even if it has applied none."""
+    for member in cluster.members:
+        if member.node is not None and member.node.driver is not None and member.node.driver.core.last_index:
+            assert member.node.auth.state.on, context
+
+
+@pytest.mark.ci_cases("0")
+@pytest.mark.parametrize("victim", ALL)
+def test_no_member_is_open_after_a_power_cut_at_any_file_operation(victim: int) -> None:
+    """Rule 36 (replicated permissions)."""
+    for at in itertools.count():
+        with idle_members(3) as cluster:
+            member, run = cluster.members[victim], Run(cluster, ALL, no_auth=False)
+            hook, cut = member.disk.fail, Interruption(member, at)
+
+            def has_crashed(cluster: ScriptedCluster = cluster, cut: Interruption = cut) -> bool:
+                check_closed(cluster, cut.operations)  # The simulation calls this function between its events.
+                return cut.has_struck
+
+            run.has_crashed = has_crashed
+            run.advance().interrupt()
+            member.disk.fail = hook
+            if not cut.has_struck:
+                break
+            member.kill(power=True)
+            member.start()
+            cluster.until(lambda member=member: has_crashed() and member.node is not None and member.node.driver)
+            assert Run(cluster, ALL, no_auth=False).advance().error is None, cut.operations
+            cluster.sleep(1)
+            for one in cluster.members:
+                for method, target in (("PUT", "/v1/kv/key"), ("GET", "/v1/kv/key?consistency=stale")):
+                    assert cluster.call(one, method, target).status == 401, cut.operations
+    assert any("identity" in operation for operation in cut.operations)
+
+
 @pytest.fixture
 def formed() -> Iterator[ScriptedCluster]:
     with idle_members(3) as cluster:

@@ -34,7 +34,7 @@ def guide(edition: manual.Edition) -> list[str]:
 ROOT = manual.DOCS.parent
 SERVICES = compose_file(manual.CURRENT)["services"]
 MEMBERS = [name for name, service in SERVICES.items() if "profiles" not in service]
-BUILD, TOKEN, _, _ = guide(manual.CURRENT)
+BUILD, CERTIFICATES, _, _ = guide(manual.CURRENT)
 
 
 class Project:
@@ -50,10 +50,10 @@ class Project:
 
     def _localize(self, name: str, text: str) -> str:
         text = re.sub(r"(\w*)(:23\d\d)", lambda found: self.addresses[(found[1] or name) + found[2]], text)
-        for volume, path in (mount.split(":") for mount in self._services[name].get("volumes", ())):
+        for volume, path, *_ in (mount.split(":") for mount in self._services[name].get("volumes", ())):
             assert volume in self._file["volumes"]
             text = text.replace(path, str(self.root / "volumes" / volume))
-        for secret in self._services[name]["secrets"]:
+        for secret in self._services[name].get("secrets", ()):
             text = text.replace(f"/run/secrets/{secret}", str(self.root / self._file["secrets"][secret]["file"]))
         assert not text.startswith("/") or text.startswith(str(self.root)), f"nothing is mounted at {text}"
         return text
@@ -92,6 +92,8 @@ class Project:
                 done = fork_server.run(*self._arguments(name), env=self._environment(name))
             case ["docker", "compose", "exec", name, "oarlock", *arguments]:
                 defaults = {"OARLOCK_ENDPOINTS": "http://:2379", "OARLOCK_PEERS": "http://:2380"}
+                if "OARLOCK_CREDENTIALS" in self._environment(name):
+                    del defaults["OARLOCK_ENDPOINTS"]
                 environment = {key: self._localize(name, url) for key, url in defaults.items()}
                 done = fork_server.run(*arguments, env=environment | self._environment(name))
             case _:

@@ -32,6 +32,7 @@ from oarlock.storage.log_dump import scan
 
 PROGRAM = ["-c", "from oarlock.cli import main; main()"]
 OARLOCK = [sys.executable, *PROGRAM]
+OPEN_BOOTSTRAP = ("cluster", "bootstrap", "--plaintext", "--no-auth")  # for the tests of other features
 
 
 _given: set[int] = set()

@@ -51,7 +51,8 @@ class OarlockStore:
             self.start_member(name)
         for name in HOSTS:
             self.await_probe(name, "live")
-        self.command("cluster", "bootstrap", "--peer", ",".join(PEERS.values()), *bootstrap_options)
+        # The client CA already admits only the API server's certificate.
+        self.command("cluster", "bootstrap", "--no-auth", "--peer", ",".join(PEERS.values()), *bootstrap_options)
         for name in HOSTS:
             self.await_probe(name, "ready")
         (self.directory / "ready").touch()

@@ -1,7 +1,7 @@
 """Implements `make dashboard`, which starts the Compose file's members, Prometheus and Grafana.
 
-* Only the run that creates the cluster token bootstraps, and only if no member has a volume. The token is stored
-  outside Docker, so it still shows that a cluster may have existed after all volumes have been lost.
+* Only the first run bootstraps, and only if no member has a volume. Every run leaves a marker file outside Docker,
+  which still shows that a cluster may have existed after all volumes have been lost.
 * Every service is started by name, so that COMPOSE_PROFILES cannot start the service `bootstrap`.
 * The command succeeds only if every member confirms a quorum, and Prometheus and Grafana respond.
 """
@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import contextlib
 import http.client
-import secrets
 import stat
 import sys
 import time
@@ -18,16 +17,16 @@ from pathlib import Path
 
 from tools.laptop import commands
 
-TOKEN = commands.ROOT / "examples/compose/secrets/token"
+MARKER = commands.ROOT / "examples/compose/.created"
 COMPOSE = ("docker", "compose", "--project-directory", "examples/compose", "--project-name", "oarlock")
 MEMBERS = ("m1", "m2", "m3")
 DASHBOARD = "/d/oarlock-cluster?from=now-15m&to=now&refresh=5s"
 WAIT_SECONDS = 120
 MOUNTED = ("examples/compose/prometheus.yml", "examples/compose/grafana", "charts/oarlock-operator/files")
 
-NO_TOKEN = """\
-Docker has the volumes of an earlier cluster, but examples/compose/secrets/token is missing. Nothing was changed.
-Run this command in the checkout that created that cluster, or delete the cluster with all its data:
+NO_SECRETS = """\
+Docker has the volumes of an earlier cluster, but no volume with its certificates. Nothing was changed.
+Run this command in the checkout and the release that created that cluster, or delete the cluster with all its data:
   cd examples/compose && docker compose --profile monitoring down --volumes"""
 UNREADABLE = f"""\
 Prometheus and Grafana run as other users, who have no permission to read their files in this checkout. Run:
@@ -35,19 +34,11 @@ Prometheus and Grafana run as other users, who have no permission to read their 
 ALL_EMPTY = """\
 All members are empty: their volumes were lost or deleted, or the first start did not finish.
 No cluster was created, because an empty cluster would hide a loss of data. To create a new, empty cluster, run:
-  (cd examples/compose && docker compose run --rm bootstrap) && make dashboard"""
+  (cd examples/compose && docker compose run --rm bootstrap && docker compose run --rm credentials) && make dashboard"""
 SOME_EMPTY = """\
 Only some members are empty ({}), so no cluster was created. This command resumes an interrupted first start.
 If volumes were lost instead, it changes nothing, and explains how to repair the cluster:
-  (cd examples/compose && docker compose run --rm bootstrap) && make dashboard"""
-
-
-def create_token() -> None:
-    """Creates a file that the containers' user can read, in a private directory."""
-    TOKEN.parent.mkdir(mode=0o700, exist_ok=True)
-    with TOKEN.open("x") as file:
-        file.write(f"{secrets.token_hex(32)}\n")
-    TOKEN.chmod(0o444)
+  (cd examples/compose && docker compose run --rm bootstrap && docker compose run --rm credentials) && make dashboard"""
 
 
 def is_world_readable(path: Path) -> bool:
@@ -102,20 +93,21 @@ def main() -> None:
     commands.require("docker")
     commands.run("docker", "compose", "version", capture=True, advice="Install Docker's Compose plugin.")
     volumes = commands.run("docker", "volume", "ls", "--quiet", capture=True, advice="Is Docker running?").split()
-    is_first_start = not TOKEN.exists()
-    if is_first_start and any(f"oarlock_{name}" in volumes for name in MEMBERS):
-        sys.exit(NO_TOKEN)
+    has_data = any(f"oarlock_{name}" in volumes for name in MEMBERS)
+    is_first_start = not has_data and not MARKER.exists()
+    if has_data and "oarlock_secrets" not in volumes:
+        sys.exit(NO_SECRETS)
     if not all(is_world_readable(commands.ROOT / path) for path in MOUNTED):
         sys.exit(UNREADABLE)
     commands.build_image("node")
-    if is_first_start:
-        create_token()
+    commands.run(*COMPOSE, "run", "--rm", "certificates")
+    MARKER.touch()
     commands.run(*COMPOSE, "up", "--detach", *MEMBERS, advice="The ports 2379, 2389 and 2399 must be free.")
     if is_first_start:
         print("This is the first start, so a new, empty cluster is created.")
         commands.run(*COMPOSE, "run", "--rm", "bootstrap")
-    members = {name: published_address(name, 2379) for name in MEMBERS}
-    wait_for_members(members)
+        commands.run(*COMPOSE, "run", "--rm", "credentials")
+    wait_for_members({name: published_address(name, 2381) for name in MEMBERS})
     advice = "If a port is in use, choose others: make dashboard GRAFANA_PORT=3001 PROMETHEUS_PORT=9091"
     commands.run(*COMPOSE, "up", "--detach", "prometheus", "grafana", advice=advice)
     prometheus, grafana = published_address("prometheus", 9090), published_address("grafana", 3000)
@@ -124,7 +116,8 @@ def main() -> None:
     print(
         f"\nDashboard: http://{grafana}{DASHBOARD}\n"
         f"Alerts:    http://{prometheus}/alerts\n"
-        f"Members:   {','.join(f'http://{address}' for address in members.values())}\n"
+        f"Members:   {','.join(f'https://{published_address(name, 2379)}' for name in MEMBERS)}\n"
+        "To run a command: cd examples/compose && docker compose exec m1 oarlock put greeting hello\n"
         "To stop everything and keep the data: cd examples/compose && docker compose --profile monitoring down"
     )
 

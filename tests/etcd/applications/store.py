@@ -75,7 +75,7 @@ class Store:
         peers = ",".join(self.cluster.add(name).peer_url for name in NAMES)
         for name in NAMES:
             await self.cluster.answering(name)
-        options = f"--from etcd.snapshot --keep-revision --keep-tokens --peer {peers}"
+        options = f"--plaintext --no-auth --from etcd.snapshot --keep-revision --keep-tokens --peer {peers}"
         await self.shell(f"OARLOCK_TOKEN_FILE=token oarlock cluster bootstrap {options}")
         await self.cluster.ready(*NAMES)
 

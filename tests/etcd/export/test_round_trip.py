@@ -16,7 +16,7 @@ from tests.etcd.differential.random_requests import RandomRequests
 from tests.etcd.export.restored_etcd import ALL_KEYS, check_maintenance, etcdctl, events_until_next_write, restored, run
 from tests.integration.support.commands import Shell
 from tests.support.etcd_client import EtcdClient
-from tests.support.process_cluster import ProcessCluster
+from tests.support.process_cluster import OPEN_BOOTSTRAP, ProcessCluster
 
 pytestmark = pytest.mark.long
 
@@ -62,7 +62,7 @@ def oarlock_from(file: Path, directory: Path) -> Iterator[str]:
         try:
             member = cluster.add("a")
             runner.run(cluster.answering("a"))
-            Shell.of(cluster).output("cluster", "bootstrap", "--from", file, "--keep-revision")
+            Shell.of(cluster).output(*OPEN_BOOTSTRAP, "--from", file, "--keep-revision")
             runner.run(cluster.ready("a"))
             yield member.client_url
             assert cluster.complaints() == []

@@ -18,6 +18,7 @@ from tests.integration.cli.support import Shell, running
 from tests.integration.support.shared_cluster import eventually
 from tests.support.etcd_client import EtcdClient, status_of
 from tests.support.etcd_users import DENIED, WRONG_PASSWORD, add_user, enable_with_root, log_in
+from tests.support.process_cluster import OPEN_BOOTSTRAP
 
 ALL_KEYS = {"key": b"\0", "range_end": b"\0"}
 COMPACTED = ("OUT_OF_RANGE", "etcdserver: mvcc: required revision has been compacted")
@@ -47,7 +48,7 @@ def restored(root: Path, voters: int, *options: str) -> Iterator[tuple[Shell, st
     """Yields a shell, and the client URL of the member that joined last."""
     with running(root, voters) as members:
         shell = Shell(root, members)
-        shell("cluster", "bootstrap", "--peer", shell.environment["OARLOCK_PEERS"], *options)
+        shell(*OPEN_BOOTSTRAP, "--peer", shell.environment["OARLOCK_PEERS"], *options)
         eventually(lambda: httpx.get(f"{members[-1].ops_url}/healthz/ready", trust_env=False).is_success)
         yield shell, members[-1].client_url
 

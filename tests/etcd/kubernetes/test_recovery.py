@@ -19,7 +19,7 @@ from tests.etcd.kubernetes.informer import Informer, view_of
 from tests.integration.support.commands import Argument, Shell
 from tests.s3.server import serving
 from tests.support.archives import ArchiverProcess, archiving
-from tests.support.process_cluster import ProcessCluster, cluster, free_ports
+from tests.support.process_cluster import OPEN_BOOTSTRAP, ProcessCluster, cluster, free_ports
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
@@ -66,7 +66,7 @@ class ControlPlane:
         for member in (first, *others):
             member.start()
             await self.members.answering(member.name)
-        await self.oarlock("cluster", "bootstrap", "--from", backup, "--min-voters", "3", "--peer", first.peer_url)
+        await self.oarlock(*OPEN_BOOTSTRAP, "--from", backup, "--min-voters", "3", "--peer", first.peer_url)
         await self.members.reconfigure(*MEMBERS)
         await self.members.ready(*MEMBERS)
 

@@ -16,6 +16,8 @@ from tests.support.process_cluster import MemberProcess
 from tests.support.waiting import wait_until
 
 PATIENCE_SECONDS = 60.0
+TOKEN = "a-secret-of-all-members"
+AUTHORIZATION = {"authorization": f"Bearer {TOKEN}"}
 
 
 class Shell:
@@ -45,7 +47,7 @@ class Shell:
 
 @contextmanager
 def running(root: pathlib.Path, count: int) -> Iterator[list[MemberProcess]]:
-    (root / "token").write_text("secret\n")
+    (root / "token").write_text(f"{TOKEN}\n")
     members = [MemberProcess(f"m{i + 1}", root, root / "token") for i in range(count)]
     try:
         for member in members:

@@ -12,6 +12,7 @@ import pyrage
 import pytest
 from tests.integration.cli import support
 from tests.support.archives import archiving
+from tests.support.process_cluster import OPEN_BOOTSTRAP
 from tests.support.waiting import wait_until
 
 FAST = ("--interval", "50ms")
@@ -27,7 +28,7 @@ def member(tmp_path):
 def shell(tmp_path, member):
     shell = support.Shell(tmp_path, [member])
     shell.environment["OARLOCK_ARCHIVE"] = str(tmp_path / "archive")
-    shell("cluster", "bootstrap")
+    shell(*OPEN_BOOTSTRAP)
     wait_for_reads(shell)
     return shell
 
@@ -77,10 +78,8 @@ def test_a_deletion_is_found_and_the_time_before_it_is_restored(tmp_path, member
         assert extracted(shell, "--time", before)["revision"] == int(revision) - 1
 
         replace_disk(member)
-        assert (
-            "extracted from an archive" in shell.fails("cluster", "bootstrap", "--from", backup, "--keep-revision")[1]
-        )
-        restored = json.loads(shell("cluster", "bootstrap", "--from", backup, "--bump-revision", "1", "--json"))
+        assert "extracted from an archive" in shell.fails(*OPEN_BOOTSTRAP, "--from", backup, "--keep-revision")[1]
+        restored = json.loads(shell(*OPEN_BOOTSTRAP, "--from", backup, "--bump-revision", "1", "--json"))
         assert restored["restored"]["revision"] > int(revision)
         wait_for_reads(shell)
         assert shell("get", "app/\x1b[2J") == "a secret"

@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 import httpx
 import pytest
 from tests.integration.cli.support import PATIENCE_SECONDS, Shell, running, wait_for_startup
-from tests.support.process_cluster import OARLOCK, free_ports
+from tests.support.process_cluster import OARLOCK, OPEN_BOOTSTRAP, free_ports
 
 BOOTSTRAP = "create one with `oarlock cluster bootstrap`, or point --peer at a member of an existing cluster"
 
@@ -24,7 +24,7 @@ BOOTSTRAP = "create one with `oarlock cluster bootstrap`, or point --peer at a m
 def test_cluster_scales_from_three_to_five_and_back_with_the_cli_alone(tmp_path: pathlib.Path) -> None:
     with running(tmp_path, 6) as members:
         oarlock = Shell(tmp_path, members[:3])
-        oarlock("cluster", "bootstrap", "--peer", members[0].peer_url, "--min-voters", "3")
+        oarlock(*OPEN_BOOTSTRAP, "--peer", members[0].peer_url, "--min-voters", "3")
         ids = {}
         for member in members[1:3]:
             ids[member.name] = oarlock("member", "add", member.peer_url)
@@ -85,7 +85,7 @@ def test_common_mistakes_fail_immediately_with_a_specific_message(tmp_path: path
         (tmp_path / "other").write_text("another")
         idle = f"{one.peer_url} is Idle and does not belong to a cluster yet"
         assert oarlock.fails("member", "add", two.peer_url) == (1, f"error: {idle}: {BOOTSTRAP}\n")
-        oarlock("cluster", "bootstrap")
+        oarlock(*OPEN_BOOTSTRAP)
         _until_written(oarlock)
         wrong = {
             ("get", "a", "-e", one.peer_url): f"{one.peer_url} is a member's peer URL",
@@ -110,7 +110,7 @@ def test_common_mistakes_fail_immediately_with_a_specific_message(tmp_path: path
 def test_result_that_cannot_be_printed_is_not_reported_as_a_failed_write(tmp_path: pathlib.Path) -> None:
     with running(tmp_path, 1) as members:
         oarlock = Shell(tmp_path, members)
-        oarlock("cluster", "bootstrap")
+        oarlock(*OPEN_BOOTSTRAP)
         _until_written(oarlock)
         for arguments, code in ((("put", "b", "done"), 3), (("get", "b"), 1), (("member", "list"), 1)):
             with open("/dev/full", "wb") as full:
@@ -125,7 +125,7 @@ def test_result_that_cannot_be_printed_is_not_reported_as_a_failed_write(tmp_pat
 def test_member_exits_with_0_on_sigterm_and_sigint_and_keeps_its_data(tmp_path: pathlib.Path) -> None:
     with running(tmp_path, 1) as members:
         oarlock = Shell(tmp_path, members)
-        oarlock("cluster", "bootstrap")
+        oarlock(*OPEN_BOOTSTRAP)
         _until_written(oarlock)
         assert members[0].stop() == 0
         members[0].start()

@@ -112,7 +112,7 @@ def test_no_message_of_a_new_cluster_mentions_an_earlier_release(shell: Shell, t
         "machine timers retry --all",
         f"snapshot save {tmp_path}/backup",
         f"snapshot inspect {tmp_path}/backup",
-        f"cluster bootstrap --from {tmp_path}/backup --prefix greeting",
+        f"cluster bootstrap --plaintext --from {tmp_path}/backup --prefix greeting",
     ):
         result = shell.run(*line.split())
         messages[line] = (result.stdout + result.stderr).decode().replace(str(tmp_path), "")

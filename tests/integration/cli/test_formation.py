@@ -12,9 +12,9 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.integration.cli.support import Shell, running, wait_for_startup
+from tests.integration.cli.support import AUTHORIZATION, Shell, running, wait_for_startup
 from tests.support.backup_files import intact_backup
-from tests.support.process_cluster import MemberProcess
+from tests.support.process_cluster import OPEN_BOOTSTRAP, MemberProcess
 from tests.unit.cli.support import run
 
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE
@@ -23,11 +23,11 @@ pytestmark = pytest.mark.slow
 
 
 def bootstrap(*members: MemberProcess) -> tuple[str, ...]:
-    return "cluster", "bootstrap", "--peer", ",".join(member.peer_url for member in members)
+    return *OPEN_BOOTSTRAP, "--peer", ",".join(member.peer_url for member in members)
 
 
 def clusters(*members: MemberProcess) -> list[str | None]:
-    with httpx.Client(headers={"authorization": "Bearer secret"}, trust_env=False) as http:
+    with httpx.Client(headers=AUTHORIZATION, trust_env=False) as http:
         return [http.get(f"{member.peer_url}/admin/status").json()["cluster_id"] for member in members]
 
 
@@ -55,7 +55,7 @@ def test_nothing_changes_unless_every_listed_member_is_reachable_and_empty(tmp_p
             actual, error = shell.fails(*arguments)
             assert (actual, text in error, clusters(second)) == (code, True, [None]), error
 
-        check_refused("list them with --peer", "cluster", "bootstrap", code=USAGE)
+        check_refused("list them with --peer", *OPEN_BOOTSTRAP, code=USAGE)
         check_refused("give each member once", *bootstrap(second, third, second))
         shell(*bootstrap(first))
         check_refused(f"{first.peer_url} already belongs to the cluster", *bootstrap(first, second, third))

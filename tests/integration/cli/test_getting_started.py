@@ -31,7 +31,10 @@ def test_secure_cluster_on_hosts_is_set_up_restored_and_managed_as_shown(tmp_pat
         for host in founders:
             host.set_up(start)
         admin.do(page, "3. Bootstrap the cluster")
-        admin.do(page, "4. Enable authentication")
+        credentials = "4. Create the credentials" if edition is CURRENT else "4. Enable authentication"
+        anonymous = "curl --cacert ca.pem -o /dev/null -w '%{http_code}' ${OARLOCK_ENDPOINTS##*,}/v1/kv || true\n"
+        assert admin.run(anonymous).endswith("401")
+        admin.do(page, credentials)
 
         assert "and verified the backup" in admin.do("run/backup.md", "Save a backup on hosts")
         for host in founders:
@@ -42,7 +45,10 @@ def test_secure_cluster_on_hosts_is_set_up_restored_and_managed_as_shown(tmp_pat
         assert shows(restored, "revision 1\nkeys 1")
         assert re.search(r"restored 1 key at revision \d{13,}; the content hash matches the backup", restored)
         assert "(unauthenticated)" in admin.run("oarlock get app/greeting || true\n")
-        admin.do("run/security.md", "Enable authentication")
+        if edition is CURRENT:
+            admin.run(admin.blocks(page, credentials)[0].splitlines(keepends=True)[0])
+        else:
+            admin.do("run/security.md", "Enable authentication")
         assert admin.run("oarlock get app/greeting\n").strip() == "hello"
         admin.do("run/security.md", "Create and revoke tokens")
 

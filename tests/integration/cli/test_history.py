@@ -16,6 +16,7 @@ import pytest
 from tests.integration.cli import support
 from tests.integration.support.commands import Shell, running
 from tests.support import releases
+from tests.support.process_cluster import OPEN_BOOTSTRAP
 from tests.support.waiting import wait_until
 
 from oarlock.cli.kv.history import PAGE_CHANGES
@@ -125,7 +126,7 @@ def test_changes_that_release_0_3_has_stored_have_no_caller(tmp_path: Path) -> N
         member.stop()
         member.wipe()
         restart(releases.python(releases.V0_3_0, tmp_path / "release"))
-        shell.output("cluster", "bootstrap")
+        shell.output(*OPEN_BOOTSTRAP)
         shell.output("put", "k", "v")
         restart([sys.executable])
         wait_until(lambda: b'"recording":true' in shell.run("history", "k", "--json").stdout, "no upgrade")

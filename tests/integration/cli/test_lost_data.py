@@ -11,11 +11,11 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.integration.cli.support import Shell, running, wait_for_startup
+from tests.integration.cli.support import AUTHORIZATION, Shell, running, wait_for_startup
 from tests.support import releases
 from tests.support.backup_files import intact_backup
 from tests.support.in_process_member import running_member, until
-from tests.support.process_cluster import MemberProcess, pause, resume
+from tests.support.process_cluster import OPEN_BOOTSTRAP, MemberProcess, pause, resume
 from tests.support.waiting import wait_until
 
 from oarlock.cli.output import FAILED
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.slow
 
 
 def bootstrap(*members: MemberProcess) -> tuple[str, ...]:
-    return "cluster", "bootstrap", "--peer", ",".join(member.peer_url for member in members)
+    return *OPEN_BOOTSTRAP, "--peer", ",".join(member.peer_url for member in members)
 
 
 @pytest.mark.parametrize("peers", ["current", pytest.param("released", marks=pytest.mark.long)])
@@ -52,10 +52,10 @@ def test_every_message_after_a_lost_disk_leads_to_the_replacement(tmp_path: Path
         lost.start("env")  # Unlike a forked member, this one waits for its cluster before it bootstraps.
         wait_for_startup(lost)
 
-        body, token = {"request_id": "r", "cluster_id": "c"}, {"authorization": "Bearer secret"}
+        body, token = {"request_id": "r", "cluster_id": "c"}, AUTHORIZATION
         response = httpx.post(f"{lost.peer_url}/admin/bootstrap", json=body, headers=token, trust_env=False)
         assert (response.status_code, response.json().get("code")) == (409, "cluster_exists")
-        for command in (("cluster", "bootstrap"), ("put", "key", "other"), ("member", "list")):
+        for command in (OPEN_BOOTSTRAP, ("put", "key", "other"), ("member", "list")):
             code, error = alone.fails(*command)
             assert (code, advice in error) == (FAILED, True), error
         assert advice in alone.fails("member", "status")[1]

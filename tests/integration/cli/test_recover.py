@@ -8,15 +8,13 @@ import shutil
 
 import httpx
 import pytest
-from tests.integration.cli.support import Shell, running, wait_for_startup
-from tests.support.process_cluster import MemberProcess
+from tests.integration.cli.support import AUTHORIZATION, Shell, running, wait_for_startup
+from tests.support.process_cluster import OPEN_BOOTSTRAP, MemberProcess
 from tests.support.waiting import wait_until
-
-TOKEN = {"authorization": "Bearer secret"}
 
 
 def status(member: MemberProcess) -> dict[str, object]:
-    response = httpx.get(f"{member.peer_url}/admin/status", headers=TOKEN, trust_env=False)
+    response = httpx.get(f"{member.peer_url}/admin/status", headers=AUTHORIZATION, trust_env=False)
     return dict(response.raise_for_status().json())
 
 
@@ -28,7 +26,7 @@ def ids_of(oarlock: Shell) -> dict[str, str]:
 def test_quorum_is_recovered_after_two_of_three_disks_are_lost(tmp_path: pathlib.Path) -> None:
     with running(tmp_path, 3) as members:
         oarlock = Shell(tmp_path, members)
-        oarlock("cluster", "bootstrap", "--peer", members[0].peer_url, "--min-voters", "3")
+        oarlock(*OPEN_BOOTSTRAP, "--peer", members[0].peer_url, "--min-voters", "3")
         for member in members[1:]:
             oarlock("member", "add", member.peer_url)
         for number in range(3):
@@ -51,7 +49,9 @@ def test_quorum_is_recovered_after_two_of_three_disks_are_lost(tmp_path: pathlib
         now = status(members[0])
         assert now["state"] != "Frozen", "nothing was done yet"
         body = {"request_id": "somebody's", "cluster_id": now["cluster_id"]}
-        httpx.post(f"{members[0].peer_url}/admin/freeze", json=body, headers=TOKEN, trust_env=False).raise_for_status()
+        httpx.post(
+            f"{members[0].peer_url}/admin/freeze", json=body, headers=AUTHORIZATION, trust_env=False
+        ).raise_for_status()
         assert status(members[0])["state"] == "Frozen"
         oarlock("cluster", "recover", "--cancel", "--gone", ids["m2"], "--gone", ids["m3"])
         assert status(members[0])["state"] != "Frozen"

@@ -11,17 +11,15 @@ import pytest
 from tests.integration.cli import support
 from tests.support.archives import archiving
 from tests.support.disk.page_damage import hide_key
-from tests.support.process_cluster import MemberProcess
+from tests.support.process_cluster import OPEN_BOOTSTRAP, MemberProcess
 from tests.support.releases import V0_7_0, python
 from tests.support.waiting import wait_until
 
 from oarlock.client import Client
 
-HEADERS = {"Authorization": "Bearer secret"}
-
 
 def status(member: MemberProcess) -> dict:
-    return httpx.get(f"{member.peer_url}/admin/status", headers=HEADERS, trust_env=False).json()
+    return httpx.get(f"{member.peer_url}/admin/status", headers=support.AUTHORIZATION, trust_env=False).json()
 
 
 def restart(member: MemberProcess) -> None:
@@ -34,7 +32,7 @@ def restart(member: MemberProcess) -> None:
 
 def test_damaged_page_makes_the_clients_of_open_watches_read_again(tmp_path: Path) -> None:
     with support.running(tmp_path, 1) as (member,), httpx.Client(trust_env=False, timeout=60) as http:
-        support.Shell(tmp_path, [member])("cluster", "bootstrap")
+        support.Shell(tmp_path, [member])(*OPEN_BOOTSTRAP)
         with Client(member.client_url, timeout=60) as client:
             for key in ("account", "zebra"):
                 client.put(key, "original")
@@ -52,7 +50,9 @@ def test_damaged_page_makes_the_clients_of_open_watches_read_again(tmp_path: Pat
                 client.put("before", "")
                 assert next(watch).key == "before"
 
-                http.post(f"{member.peer_url}/admin/defragment", headers=HEADERS)  # This checks the pages.
+                http.post(
+                    f"{member.peer_url}/admin/defragment", headers=support.AUTHORIZATION
+                )  # This checks the pages.
                 assert sum("compact_revision" in response for response in responses) == 2
                 client.put("zoo", "")
                 assert next(watch).key == "zebra"
@@ -69,7 +69,7 @@ def test_archive_and_the_previous_release_follow_the_jump_and_a_command_clears_t
         member.options = ["--hold-cluster-version"]
         member.start()
         support.wait_for_startup(member)
-        shell("cluster", "bootstrap")
+        shell(*OPEN_BOOTSTRAP)
         support.wait_for_startup(learner)
         shell("member", "add", learner.peer_url, "--learner")
         for key in ("account", "zebra"):
@@ -84,7 +84,7 @@ def test_archive_and_the_previous_release_follow_the_jump_and_a_command_clears_t
             archiver.catch_up()
             created = http.put(f"{member.client_url}/v1/kv/zebra", content="mine", headers={"If-None-Match": "*"})
             acknowledged = created.raise_for_status().json()["revision"]
-            http.post(f"{member.peer_url}/admin/defragment", headers=HEADERS)
+            http.post(f"{member.peer_url}/admin/defragment", headers=support.AUTHORIZATION)
             wait_until(lambda: status(member)["revision"] > acknowledged, member.log.read_text, seconds=60)
             shell("put", "later", "write")
             assert shell("get", "zebra") == "original"

@@ -9,7 +9,7 @@ import httpx
 import pytest
 from tests.integration.cli.support import Shell, running, wait_for_startup
 from tests.support.backup_files import damaged_backup, intact_backup
-from tests.support.process_cluster import MemberProcess
+from tests.support.process_cluster import OPEN_BOOTSTRAP, MemberProcess
 from tests.unit.cli.support import run
 
 from oarlock.cli.backup import backup_file
@@ -32,7 +32,7 @@ def test_new_cluster_is_restored_from_a_backup(tmp_path: pathlib.Path) -> None:
         shell = Shell(tmp_path, members)
 
         def bootstrap(*options: str) -> None:
-            shell("cluster", "bootstrap", "--peer", shell.environment["OARLOCK_PEERS"], *options)
+            shell(*OPEN_BOOTSTRAP, "--peer", shell.environment["OARLOCK_PEERS"], *options)
 
         def items(member: MemberProcess) -> object:
             return httpx.get(f"{member.client_url}/v1/kv", trust_env=False).json()["items"]
@@ -63,7 +63,7 @@ def test_new_cluster_is_restored_from_a_backup(tmp_path: pathlib.Path) -> None:
         assert again["token"] > lost.json()["revision"] + 2**31
 
         restart_empty(members[:2])  # The third member keeps running, but has no quorum.
-        shell("cluster", "bootstrap", "--peer", members[0].peer_url, "--from", backup, "--prefix", "app/00")
+        shell(*OPEN_BOOTSTRAP, "--peer", members[0].peer_url, "--from", backup, "--prefix", "app/00")
         assert shell("list", "--count", "-e", members[0].client_url) == "10"
 
 
@@ -75,7 +75,7 @@ def test_member_verifies_the_records_of_a_large_backup(tmp_path: pathlib.Path, m
         def restore(data: bytes) -> tuple[int, str]:
             (tmp_path / "backup").write_bytes(data)
             options = ("--peer", member.peer_url, "--token-file", str(tmp_path / "token"))
-            done = run("cluster", "bootstrap", "--from", str(tmp_path / "backup"), *options)
+            done = run(*OPEN_BOOTSTRAP, "--from", str(tmp_path / "backup"), *options)
             return done.exit_code, done.stderr
 
         code, errors = restore(damaged_backup())
@@ -90,7 +90,7 @@ def test_member_verifies_the_records_of_a_large_backup(tmp_path: pathlib.Path, m
 @pytest.mark.long
 def test_revision_options_are_applied_or_rejected_but_never_ignored(tmp_path: pathlib.Path) -> None:
     (tmp_path / "backup").write_bytes(intact_backup())
-    restore = ("cluster", "bootstrap", "--from", str(tmp_path / "backup"), "--request-id", "r", "--json")
+    restore = (*OPEN_BOOTSTRAP, "--from", str(tmp_path / "backup"), "--request-id", "r", "--json")
     with running(tmp_path, 1) as members:
         shell = Shell(tmp_path, members)
 

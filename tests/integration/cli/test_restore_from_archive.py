@@ -17,6 +17,7 @@ import pyrage
 import pytest
 from tests.integration.cli import support
 from tests.support.archives import archiving
+from tests.support.process_cluster import OPEN_BOOTSTRAP
 from tests.support.waiting import wait_until
 from tests.unit.cli.support import run
 
@@ -61,7 +62,7 @@ def test_one_command_restores_a_destroyed_cluster_and_resumes(tmp_path, monkeypa
     archive, ledger = tmp_path / "archive", []
     with support.running(tmp_path, 3) as members:
         shell, first = support.Shell(tmp_path, members), members[0]
-        shell("cluster", "bootstrap", "--peer", shell.environment["OARLOCK_PEERS"])
+        shell(*OPEN_BOOTSTRAP, "--peer", shell.environment["OARLOCK_PEERS"])
         with archiving(archive, tmp_path, shell.environment, "--interval", "50ms", "--owner", "prod") as archiver:
             archiver.catch_up()
             with httpx.Client(headers={"authorization": shell("auth", "enable")}, trust_env=False) as http:
@@ -93,7 +94,7 @@ def test_one_command_restores_a_destroyed_cluster_and_resumes(tmp_path, monkeypa
         later_and_later = (datetime.fromtimestamp(chosen + seconds, UTC) for seconds in itertools.count())
         monkeypatch.setattr(archive_access, "parse_time", lambda text, now: next(later_and_later))
         peers = shell.environment["OARLOCK_PEERS"]
-        command = ("cluster", "bootstrap", "--peer", peers, "--archive", str(archive), "--time", "10m ago")
+        command = (*OPEN_BOOTSTRAP, "--peer", peers, "--archive", str(archive), "--time", "10m ago")
         for module, name in (
             (extract, "extract"),
             (bootstrap_from_backup, "request"),
@@ -122,9 +123,9 @@ def test_a_member_of_another_cluster_is_rejected_before_anything_changes(tmp_pat
     with support.running(tmp_path, 2) as (idle, other):
         shell = support.Shell(tmp_path, [idle, other])
         shell.environment["TMPDIR"] = str(tmp_path)
-        shell("cluster", "bootstrap", "--peer", other.peer_url)
+        shell(*OPEN_BOOTSTRAP, "--peer", other.peer_url)
         peers = ("--peer", idle.peer_url, "--peer", other.peer_url)
-        code, error = shell.fails("cluster", "bootstrap", *peers, "--archive", str(tmp_path / "absent"), "--latest")
+        code, error = shell.fails(*OPEN_BOOTSTRAP, *peers, "--archive", str(tmp_path / "absent"), "--latest")
         assert (code, f"{other.peer_url} already belongs to the cluster" in error) == (1, True)
         assert json.loads(shell("member", "status", "--json"))[idle.peer_url]["state"] == "Idle"
 
@@ -135,8 +136,8 @@ def test_a_failed_attempt_does_not_pin_the_latest_point(tmp_path) -> None:
         shell, identity = support.Shell(tmp_path, [old]), pyrage.x25519.Identity.generate()
         shell.environment["TMPDIR"] = str(tmp_path)
         (tmp_path / "key").write_text(str(identity))
-        shell("cluster", "bootstrap")
-        command = ("cluster", "bootstrap", "--archive", str(tmp_path / "archive"), "--latest", "--peer", new.peer_url)
+        shell(*OPEN_BOOTSTRAP)
+        command = (*OPEN_BOOTSTRAP, "--archive", str(tmp_path / "archive"), "--latest", "--peer", new.peer_url)
         options = ("--interval", "50ms", "--encrypt-to", str(identity.to_public()))
         with archiving(tmp_path / "archive", tmp_path, shell.environment, *options) as archiver:
             archiver.catch_up()

@@ -17,7 +17,7 @@ import httpx
 import pytest
 from tests.integration.cli.support import Shell, running
 from tests.support.peak_memory import measured
-from tests.support.process_cluster import OARLOCK, free_ports
+from tests.support.process_cluster import OARLOCK, OPEN_BOOTSTRAP, free_ports
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900), pytest.mark.skipif(sys.platform != "linux", reason="/proc")]
@@ -88,7 +88,7 @@ def empty_store(root: Path) -> Iterator[tuple[httpx.Client, Programs]]:
     root.mkdir(exist_ok=True)
     with running(root, 1) as members, httpx.Client(base_url=members[0].client_url, trust_env=False, timeout=60) as http:
         shell = Shell(root, members)
-        shell("cluster", "bootstrap")
+        shell(*OPEN_BOOTSTRAP)
         yield http, Programs(root, shell.environment)
     shutil.rmtree(root)
 

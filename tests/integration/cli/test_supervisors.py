@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.integration.cli.support import PATIENCE_SECONDS, Shell, running
+from tests.integration.cli.support import PATIENCE_SECONDS, TOKEN, Shell, running
 from tests.support import fork_server
 from tests.support.backup_files import intact_backup
-from tests.support.process_cluster import MemberProcess
+from tests.support.process_cluster import OPEN_BOOTSTRAP, MemberProcess
 from tests.unit.cli.support import run
 
 from oarlock.admin_client.client import AdminClient
@@ -37,7 +37,7 @@ def test_member_without_a_quorum_has_started_but_is_not_healthy(tmp_path: Path, 
         shell = Shell(tmp_path, [first, second])
         idle = fork_server.run("health", env=shell.environment)
         assert (idle.returncode, "is not ready: its state is" in idle.stdout) == (1, True), idle
-        shell("cluster", "bootstrap", "--peer", shell.environment["OARLOCK_PEERS"])
+        shell(*OPEN_BOOTSTRAP, "--peer", shell.environment["OARLOCK_PEERS"])
         token = shell("auth", "enable")
         assert shell("health", "--wait", "1m", "--token", token).startswith("Healthy")
         assert shell("health", "--ready", "-e", first.ops_url, "-e", second.client_url).startswith("Ready")
@@ -52,7 +52,7 @@ def test_member_without_a_quorum_has_started_but_is_not_healthy(tmp_path: Path, 
 @pytest.mark.parametrize("fault", ["log", *(pytest.param(f, marks=pytest.mark.long) for f in ("port", "name"))])
 def test_member_that_cannot_start_does_not_notify(tmp_path: Path, manager: socket.socket, fault: str) -> None:
     with running(tmp_path, 1) as (member,), socket.create_server(("127.0.0.1", 0)) as taken:
-        Shell(tmp_path, [member])("cluster", "bootstrap")
+        Shell(tmp_path, [member])(*OPEN_BOOTSTRAP)
         member.kill()
         if fault == "log":  # Only the crash recovery finds this fault.
             shutil.rmtree(member.directory / "wal")
@@ -72,7 +72,7 @@ def test_member_that_cannot_start_does_not_notify(tmp_path: Path, manager: socke
 @pytest.mark.parametrize("restores", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_bootstrap_waits_for_its_single_member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, restores: bool) -> None:
     member, pause = MemberProcess("m1", tmp_path, tmp_path / "token"), AdminClient.pause
-    member.token_file.write_text("secret\n")
+    member.token_file.write_text(TOKEN)
     (tmp_path / "backup").write_bytes(intact_backup())
 
     def start_and_pause(admin: AdminClient) -> bool:
@@ -84,7 +84,7 @@ def test_bootstrap_waits_for_its_single_member(tmp_path: Path, monkeypatch: pyte
     monkeypatch.setattr(formation, "STARTUP_SECONDS", PATIENCE_SECONDS)
     source = ("--from", str(tmp_path / "backup")) if restores else ()
     try:
-        result = run("cluster", "bootstrap", "-p", member.peer_url, "--token-file", str(member.token_file), *source)
+        result = run(*OPEN_BOOTSTRAP, "-p", member.peer_url, "--token-file", str(member.token_file), *source)
     finally:
         member.kill()
     assert result.exit_code == 0, result.output

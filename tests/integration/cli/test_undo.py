@@ -21,6 +21,7 @@ from tests.integration.cli import support
 from tests.integration.cli.support import AWKWARD, bytes_in
 from tests.integration.support.commands import Shell, running
 from tests.support.archives import archiving
+from tests.support.process_cluster import OPEN_BOOTSTRAP
 from tests.support.waiting import wait_until
 
 from oarlock.base.times import format_time
@@ -177,7 +178,7 @@ def test_another_cluster_needs_an_option(store: Store, tmp_path: Path) -> None:
     store.shell.having(OARLOCK_PEERS="").output("snapshot", "save", tmp_path / "backup")
     with support.running(tmp_path, 1) as (member,):
         other = store.shell.having(**support.Shell(tmp_path, [member]).environment)
-        other.output("cluster", "bootstrap")
+        other.output(*OPEN_BOOTSTRAP)
         arguments = ("k", "--from", tmp_path / "backup")
         assert json.loads(other.run("undo", *arguments, "--yes", "--json").stderr)["code"] == "other_cluster"
         assert other.output("diff", *arguments, "--other-cluster") == b"create  k\n"

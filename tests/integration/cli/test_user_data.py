@@ -132,7 +132,9 @@ POSITIONS = [
     *("token list -o {}", "watch k --from 1 -e {}", "auth enable --name {}", "auth disable --token-file {}"),
     *("member list --timeout {}", "member status -p {}", "member add {}", "member move {}", "member promote {}"),
     *("member remove {}", "member transfer {}", "member replace m1 {}", "member reset {} http://127.0.0.1:1"),
-    *("cluster bootstrap --cluster-id {}", "cluster bootstrap --request-id {}", "cluster bootstrap --from {}"),
+    *(f"cluster bootstrap --plaintext {option} {{}}" for option in ("--cluster-id", "--request-id", "--from", "-p")),
+    *("cluster certificates /dev/null/{} m1", "cluster certificates /dev/null/a {}"),
+    *("cluster credentials /dev/null/{} --admin", "cluster credentials /dev/null/a --admin --name {}"),
     *("cluster recover --gone {}", "snapshot save {}/absent/file", "snapshot inspect {}"),
     *("snapshot export {} -", "snapshot export - {}/absent/file", "top -e {}", "top --token {}"),
     *("machine check /absent/file --machine {}", "machine check {} --machine oarlock:Machine"),
@@ -209,7 +211,7 @@ def test_no_error_prints_a_secret(shell: Shell, output: str) -> None:
         ("txn", "too large"),
         ("member list --token-file /dev/zero", "larger than"),
         ("snapshot inspect /dev/zero", "not an Oarlock snapshot"),
-        ("cluster bootstrap --from -", "not an Oarlock snapshot"),
+        ("cluster bootstrap --plaintext --from -", "not an Oarlock snapshot"),
     ],
 )
 def test_endless_input_is_rejected(shell: Shell, command: str, message: str) -> None:

@@ -43,7 +43,9 @@ def test_backup_of_three_members_is_restored_into_three_new_members(tmp_path: Pa
             member.do(Tally.add, 5)
         oarlock(f"snapshot save backup --peer {local_urls(1)[0]},{urls[2]} --token-file token")
         members[0].do(Tally.add, 100)
-        refused = oarlock(f"cluster bootstrap --from backup --peer {urls[0]} --token-file token", fails=True)
+        refused = oarlock(
+            f"cluster bootstrap --plaintext --from backup --peer {urls[0]} --token-file token", fails=True
+        )
         assert "bootstrap=False" in refused.output
     assert json.loads(oarlock("snapshot inspect backup --json").stdout)["machine"] == "Tally"
 
@@ -51,7 +53,7 @@ def test_backup_of_three_members_is_restored_into_three_new_members(tmp_path: Pa
         until(lambda: all(member._runner.running_node().status().state != "Replaying" for member in members))
         with pytest.raises(Error, match="waiting for `oarlock cluster bootstrap`"):
             members[0].ready(1.5)
-        oarlock(f"cluster bootstrap --from backup --peer {','.join(urls)} --token-file token")
+        oarlock(f"cluster bootstrap --plaintext --from backup --peer {','.join(urls)} --token-file token")
         for member in members:
             member.ready(PATIENCE_SECONDS)
             with member.read() as tally:

@@ -13,7 +13,7 @@ from unittest.mock import Mock
 import httpx
 import pytest
 from tests.support import fork_server
-from tests.support.process_cluster import free_ports
+from tests.support.process_cluster import OPEN_BOOTSTRAP, free_ports
 from tests.support.waiting import wait_until
 
 import oarlock
@@ -37,19 +37,19 @@ class Deployment:
         self.root, self.urls = root, [f"http://127.0.0.1:{port}/raft" for port in free_ports(3)]
         self.members: dict[int, Any] = {}
         self._starts = itertools.count()
-        (root / "token").write_text("secret")
+        (root / "token").write_text("a-secret-of-all-members")
 
     def deploy(self, number: int, **options: Any) -> Any:
         """Starts or restarts a member with a new data directory."""
         if number in self.members:
             self.members[number].stop()
-        options = {"name": f"m{number}", "join": self.urls, "timeout": 20, "token": "secret"} | options
+        options = {"name": f"m{number}", "join": self.urls, "timeout": 20, "token": "a-secret-of-all-members"} | options
         member = oarlock.Member(Counter, data_dir=self.root / str(next(self._starts)), url=self.urls[number], **options)
         self.members[number] = member.in_thread().start()
         return self.members[number]
 
     def status(self, number: int) -> dict[str, Any]:
-        headers = {"authorization": "Bearer secret"}
+        headers = {"authorization": "Bearer a-secret-of-all-members"}
         return httpx.get(f"{self.urls[number]}/admin/status", headers=headers, trust_env=False).json()
 
     def rejection(self, number: int) -> str:
@@ -99,7 +99,7 @@ def test_rolling_loss_of_all_data_needs_the_override(deployment: Deployment, ord
         wait_until(lambda number=number: deployment.status(number)["known_cluster"])
     wait_until(lambda: "--force-empty" in deployment.rejection(0))
     assert "cluster yet" not in deployment.rejection(0)
-    deployment.run("cluster", "bootstrap", "--force-empty", "--peer", ",".join(deployment.urls))
+    deployment.run(*OPEN_BOOTSTRAP, "--force-empty", "--peer", ",".join(deployment.urls))
     assert deployment.members[1].do(Counter.add) == 1
 
 

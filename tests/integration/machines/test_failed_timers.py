@@ -10,7 +10,7 @@ import pytest
 from tests.integration.support import threaded_members
 from tests.integration.support.billing_machine import Billing
 from tests.integration.support.machine_cluster import NAMES, MachineCluster, machine_cluster, machine_option
-from tests.support.process_cluster import OARLOCK, ProcessCluster
+from tests.support.process_cluster import OARLOCK, OPEN_BOOTSTRAP, ProcessCluster
 from tests.support.waiting import async_wait_until
 
 from oarlock import Error, Machine, NotYet, command
@@ -66,9 +66,7 @@ async def test_failed_timers_survive_a_crash_and_a_restore(tmp_path):
     try:
         member, restored = running.add("a"), MachineCluster(running)
         await running.answering("a")
-        await oarlock(
-            "cluster", "bootstrap", "--from", backup, "-p", member.peer_url, "--token-file", running.token_file
-        )
+        await oarlock(*OPEN_BOOTSTRAP, "--from", backup, "-p", member.peer_url, "--token-file", running.token_file)
         await running.ready("a")
         assert json.loads(await timers(member, "failed", "-n", 2000, "--json")) == before
         await restored.do("repair")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from tests.integration.support.machine_cluster import NAMES, MachineCluster, machine_cluster, machine_option, until
-from tests.support.process_cluster import OARLOCK, ProcessCluster
+from tests.support.process_cluster import OARLOCK, OPEN_BOOTSTRAP, ProcessCluster
 
 MACHINE = "demanding_machine.py:V1"
 
@@ -62,7 +62,7 @@ async def test_pending_timer_fires_once_after_a_restore(tmp_path: Path) -> None:
     try:
         peer = running.add("a").peer_url
         await running.answering("a")
-        await oarlock("cluster", "bootstrap", "--from", backup, "--peer", peer, "--token-file", running.token_file)
+        await oarlock(*OPEN_BOOTSTRAP, "--from", backup, "--peer", peer, "--token-file", running.token_file)
         await running.ready("a")
         restored = MachineCluster(running)
         await restored.do("add")

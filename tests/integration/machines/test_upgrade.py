@@ -15,7 +15,7 @@ from typing import Any
 import httpx
 import pytest
 from tests.support import releases
-from tests.support.process_cluster import OARLOCK, PROGRAM, MemberProcess, ProcessCluster, cluster
+from tests.support.process_cluster import OARLOCK, OPEN_BOOTSTRAP, PROGRAM, MemberProcess, ProcessCluster, cluster
 from tests.support.waiting import async_wait_until
 
 from oarlock.cluster.versions import LATEST_VERSION, OLDEST_SERVED_VERSION
@@ -305,7 +305,7 @@ async def test_backup_of_the_release_is_restored(tmp_path: pathlib.Path, release
         member = running.add("a")
         await running.answering("a")
         options = ["--peer", member.peer_url, "--token-file", str(running.token_file), "--min-voters", "1"]
-        await run(*OARLOCK, "cluster", "bootstrap", "--from", backup, *options)
+        await run(*OARLOCK, *OPEN_BOOTSTRAP, "--from", backup, *options)
         await logged(member, "old_calls_retired")
         assert await show(running, "ann") == "2 EUR"
         assert [await deposit(running, "ann", key) for key in ("one", "three")] == [1, 4]

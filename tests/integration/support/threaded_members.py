@@ -17,7 +17,7 @@ from oarlock.embedded import ThreadedMember
 from oarlock.runtime.node import Node
 
 PATIENCE_SECONDS = 60.0
-TOKEN = "a-secret-of-all"
+TOKEN = "a-secret-of-all-members"
 
 
 class Tally(Machine):

@@ -23,7 +23,7 @@ from oarlock.api.admin.routes import admin_app
 from oarlock.api.counters import HttpCounts
 from oarlock.api.limits import Limits
 from oarlock.api.peer_port import PeerApp
-from oarlock.cli.cluster import command
+from oarlock.cli.cluster import command, protection
 from oarlock.errors import CallError
 from oarlock.runtime.node import Node
 
@@ -44,7 +44,7 @@ class Run(threading.Thread):
 
     def __init__(self, cluster: ScriptedCluster, listed: Sequence[int], **options: Any) -> None:
         super().__init__(daemon=True)
-        self.cluster, self.options = cluster, options
+        self.cluster, self.options = cluster, {"plaintext": True, "no_auth": True} | options
         self.listed = [cluster.members[number] for number in listed]
         self.error: BaseException | None = None
         self.has_crashed: Callable[[], bool] = lambda: False  # ends the wait for a member's response
@@ -119,6 +119,7 @@ def idle_members(size: int, seed: int = 1) -> Iterator[ScriptedCluster]:
     with (
         patch.object(command, "connect_admin", lambda urls, *_, **__: threading.current_thread().connect(urls)),
         patch.object(command, "is_on_command_line", lambda *_: True),
+        patch.object(protection, "check_token", lambda _: None),
         patch.object(ScriptedCluster, "bootstrap", lambda _: None),
         patch("oarlock.api.admin.routes.admin_app", _shared_admin_app),
         running_cluster(seed, size, pod_uid="") as cluster,

@@ -36,4 +36,14 @@ class Step:
             file.write_text(file.read_text().replace(self.old, self.new))
 
 
-STEPS: list[Step] = []
+_OPEN = "Add `--plaintext --no-auth` to bootstrap a cluster without TLS and authentication."
+
+STEPS: list[Step] = [
+    *(
+        Step(files=files, old=old, new=f"{old} --plaintext --no-auth", changelog=_OPEN)
+        for files, old in (
+            ("docs/install.md", "docker exec m1 oarlock cluster bootstrap"),
+            ("examples/compose/compose.yaml", "command: cluster bootstrap"),
+        )
+    ),
+]

@@ -48,6 +48,8 @@ WANTED = {
     "machine timers retry",
     "machine timers discard",
     "cluster bootstrap",
+    "cluster certificates",
+    "cluster credentials",
     "cluster recover",
     "member list",
     "member status",

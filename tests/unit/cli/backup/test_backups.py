@@ -8,6 +8,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+from tests.support.process_cluster import OPEN_BOOTSTRAP
 from tests.unit.cli.support import run
 from tests.unit.machine.support import OLD
 
@@ -65,13 +66,13 @@ def test_bootstrap_verifies_the_restored_data_against_the_backup(
         restored = {"revision": 7, "keys": keys, "content_hash": content_hash}
         return httpx.Response(200, json={"cluster_id": "prod+1", "node_id": NODE, "restored": restored})
 
-    (tmp_path / "token").write_text("secret")
+    (tmp_path / "token").write_text("a-secret-of-all-members")
     transport = httpx.MockTransport(respond)
     monkeypatch.setattr(client, "http_client", lambda *_: httpx.Client(transport=transport))
-    done = run("cluster", "bootstrap", "--from", backup, "--token-file", str(tmp_path / "token"))
+    done = run(*OPEN_BOOTSTRAP, "--from", backup, "--token-file", str(tmp_path / "token"))
     assert done.exit_code == code, done.stderr
     assert message in done.stderr
-    assert run("cluster", "bootstrap", "--prefix", "a", "--token-file", "token").exit_code == USAGE
+    assert run(*OPEN_BOOTSTRAP, "--prefix", "a", "--token-file", "token").exit_code == USAGE
 
 
 IDLE = {

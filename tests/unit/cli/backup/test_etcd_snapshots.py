@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 from tests.support.etcd_snapshot_files import etcd_snapshot, lease, put
-from tests.support.process_cluster import OARLOCK
+from tests.support.process_cluster import OARLOCK, OPEN_BOOTSTRAP
 from tests.unit.cli.support import run
 from tests.unit.machine.support import OLD
 from typer.testing import CliRunner
@@ -89,7 +89,7 @@ def test_keys_beyond_the_limits_are_listed_before_the_error() -> None:
 
 
 def test_keep_revision_requires_a_file(tmp_path: Path) -> None:
-    result = run("cluster", "bootstrap", "--keep-revision", "--token-file", str(tmp_path / "token"))
+    result = run(*OPEN_BOOTSTRAP, "--keep-revision", "--token-file", str(tmp_path / "token"))
     assert (result.exit_code, "applies only to a restore" in result.stderr) == (USAGE, True)
 
 
