@@ -22,6 +22,8 @@ collect_ignore = ["console"]  # These tests have their own pytest.ini, which app
 for variable in ("GITHUB_ACTIONS", "FORCE_COLOR", "PY_COLORS", "TTY_COMPATIBLE"):
     os.environ.pop(variable, None)
 
+os.environ["OARLOCK_CREDENTIALS"] = ""  # No client may use a credentials directory that exists on this host.
+
 # Some tiers run at the lowest priority, so the duration of an example says nothing about the code.
 settings.register_profile(
     "default", derandomize=True, database=None, deadline=None, suppress_health_check=[HealthCheck.too_slow]

@@ -55,7 +55,7 @@ class LocalStore:
         except BaseException:
             self._stop_thread()
             raise
-        self._client = Client(self._url, token="", ca_file="", cert_file="", key_file="")
+        self._client = Client(self._url, credentials="", token="", ca_file="", cert_file="", key_file="")
 
     def __enter__(self) -> Self:
         return self

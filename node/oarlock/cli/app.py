@@ -9,6 +9,7 @@ from typing import Annotated, Any, ClassVar
 
 import typer
 
+from oarlock.base.credentials_directory import CREDENTIALS_VARIABLE, DEFAULT_DIRECTORY
 from oarlock.cli.command_base import Command, Group, OutputCommand, RootGroup, leading_option
 from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE
 from oarlock.version import __version__
@@ -60,7 +61,7 @@ _OR_UNDO = ". To bring keys back in a running cluster, run `oarlock undo`"
 class _Root(RootGroup):
     connection_options: ClassVar[Sequence[str]] = (
         *("--endpoint", "--peer", "--token", "--token-file"),
-        *("--ca-file", "--cert-file", "--key-file"),
+        *("--credentials", "--ca-file", "--cert-file", "--key-file"),
     )
     advice_by_unknown_command: ClassVar[Mapping[str, str]] = {
         **dict.fromkeys(("restore", "snapshot restore", "cluster restore"), _RESTORE + _OR_UNDO),
@@ -113,14 +114,14 @@ def _version(requested: bool) -> None:
         raise typer.Exit
 
 
-def _file_option(variable: str, text: str) -> Any:
+def _file_option(variable: str, text: str, metavar: str | None = None) -> Any:
     """Declares an option that sets an environment variable, which the clients and any child processes read."""
 
     def export(file: str | None) -> None:
-        if file:
+        if file or (file is not None and variable == CREDENTIALS_VARIABLE):  # An empty name selects no directory.
             os.environ[variable] = file
 
-    return typer.Option(envvar=variable, help=text, callback=export, expose_value=False)
+    return typer.Option(envvar=variable, help=text, metavar=metavar, callback=export, expose_value=False)
 
 
 def _root(
@@ -131,11 +132,21 @@ def _root(
     peer: Annotated[list[str] | None, leading_option("--peer", "-p")] = None,
     token: Annotated[str | None, leading_option("--token")] = None,
     token_file: Annotated[str | None, leading_option("--token-file")] = None,
+    credentials: Annotated[
+        str | None,
+        _file_option(
+            CREDENTIALS_VARIABLE,
+            "Directory with the files endpoint, ca.crt, token, tls.crt and tls.key, as in a RaftUser's Secret. By"
+            f" default, {DEFAULT_DIRECTORY} is used if it exists. Other options override single files.",
+            "DIR",
+        ),
+    ] = None,
     ca_file: Annotated[
         str | None,
         _file_option(
             CA_VARIABLE,
-            "PEM file with the CA certificates for verifying members. By default, the system's CAs are used.",
+            "PEM file with the CA certificates for verifying members. The default is the credentials directory's CA, or"
+            " the system's CAs.",
         ),
     ] = None,
     cert_file: Annotated[

@@ -9,13 +9,14 @@ docs/use/command-line.md):
 * If a request is safe to repeat, the client goes through the list of endpoints a fixed number of times.
 * If there are several endpoints, the client first probes them with a one-second timeout until one responds. An
   unresponsive member therefore normally delays the request by only a second.
+* A request that gets 401 is sent once more if the credentials have changed in the meantime.
 * A wrong URL is reported immediately, because waiting or trying another member would not correct it.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
@@ -23,6 +24,7 @@ import httpx
 
 from oarlock.client import diagnostics
 from oarlock.client.diagnostics import CONNECT_SECONDS, GATEWAY
+from oarlock.client.endpoints import Endpoints
 from oarlock.client.retries import MAX_KEYS, PROMPT_SECONDS, KeyClock, is_undecided
 from oarlock.client.sync import Client
 from oarlock.errors import CallError, WrongEndpoint
@@ -36,19 +38,40 @@ RECORDED = (404, 409, 412)  # If a retried write gets one of these errors, its f
 TEMPORARY = (429, *GATEWAY)  # Another member, or a later attempt, may succeed.
 
 
+class _RetryWithNewCredentials(httpx.Auth):
+    def __init__(self, endpoints: Endpoints) -> None:
+        self._endpoints = endpoints
+
+    def auth_flow(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response, None]:
+        urls = self._endpoints.urls
+        if (yield request).status_code == 401 and self._endpoints.changed_since(urls):
+            yield request
+
+
 class CommandClient(Client):
     def __init__(self, *urls: str, token: str | None = None) -> None:
         super().__init__(*urls, token=token)
-        self._urls = list(urls)  # Duplicates are kept, because users repeat the URL of a load balancer to get retries.
+        # Duplicates are kept, because users repeat the URL of a load balancer to get retries.
+        self._urls = self._credentials.access.listed_urls
         self._ordered: list[str] | None = None
 
     @property
     def urls(self) -> list[str]:
+        """The URLs without passwords. They change if the credentials directory does."""
+        if set(listed := self._credentials.current().listed_urls) != set(self._urls):
+            self._urls, self._ordered = listed, None
         return list(self._urls)
 
     @property
     def has_several_endpoints(self) -> bool:
         return len(self._urls) > 1
+
+    def prefer(self, urls: list[str]) -> None:
+        """Sets the order in which the same URLs are tried."""
+        if urls != self._urls:
+            self._urls, self._ordered = urls, None
+            for url in urls[1:]:
+                self._calls.endpoints.avoid(url)
 
     # -- leases and transactions, which retry until the timeout -----------------------------------------------------
 
@@ -113,17 +136,20 @@ class CommandClient(Client):
         """
         http = self._pools.borrow()
         http.timeout = httpx.Timeout(silence_seconds, connect=CONNECT_SECONDS)
+        http.auth = _RetryWithNewCredentials(self._calls.endpoints)
         try:
             yield http
         finally:
+            http.auth = httpx.Auth()
             for unused in self._pools.give_back(http):
                 unused.close()
 
     def ordered_urls(self) -> list[str]:
         """Returns the URLs in the user's order, except that members which have not responded in time come last."""
+        urls = self.urls
         if self._ordered is None:
             with self.connection() as http:
-                self._ordered = _responsive_first(self._urls, http)
+                self._ordered = _responsive_first(urls, http)
         return list(self._ordered)
 
     def _request(

@@ -9,6 +9,7 @@ from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from oarlock.base.credentials_directory import find_directory
 from oarlock.base.urls import is_base_url
 from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock.cli.process.token_reload import read_token
@@ -24,19 +25,26 @@ _HOST_AND_PORT = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[\w.-]+):[0-9]+")
 
 
 def connect(endpoints: Sequence[str], token: str | None) -> CommandClient:
-    """Returns a client for the endpoints, which prefers those with a cluster. Its errors never contain the token."""
-    from oarlock.cli.command_client import CommandClient
+    """Returns a client for the endpoints, which prefers those with a cluster. Its errors never contain the token.
 
-    urls = split_endpoints(endpoints)
+    Without endpoints, the client uses those of the credentials directory, or else the default URL.
+    """
+    client = create_client(endpoints, token)
+    if client.has_several_endpoints:
+        client.prefer(_prefer_cluster(client.connection, client.urls, "/v1/status"))
+    return client
+
+
+def create_client(endpoints: Sequence[str], token: str | None) -> CommandClient:
+    """Works like `connect`, but sends no request."""
+    from oarlock.cli.command_client import CommandClient
+    from oarlock.client.credential_files import CredentialsError
+
+    if not endpoints:
+        os.environ.pop("OARLOCK_ENDPOINTS", None)  # It is blank, which for a command means the same as unset.
     try:
-        client = CommandClient(*urls, token=token or "")
-        if client.has_several_endpoints:
-            preferred = _prefer_cluster(client.connection, urls, "/v1/status")
-            if preferred != urls:
-                client.close()
-                return CommandClient(*preferred, token=token or "")
-        return client
-    except TlsError as error:
+        return CommandClient(*(split_endpoints(endpoints) if endpoints else ()), token=token)
+    except (TlsError, CredentialsError) as error:
         raise CommandError(str(error), reason="file_error") from None
     except ValueError as error:
         raise CommandError(f"{error} (from --token or OARLOCK_CLIENT_TOKEN)", USAGE) from None
@@ -67,11 +75,13 @@ def _prefer_cluster(connection: Connection, urls: Sequence[str], status_path: st
 def with_scheme(address: str, *, tls: bool | None = None) -> str:
     """Turns HOST:PORT into a URL, and returns any other text unchanged.
 
-    By default, the URL has `https` if a CA or a client certificate is given. A user who expects TLS then never sends a
-    token in plain text.
+    By default, the URL has `https` if a CA or a client certificate is given, also through a named credentials
+    directory. A user who expects TLS then never sends a token in plain text.
     """
     if tls is None:
-        tls = bool(os.environ.get(CA_VARIABLE) or os.environ.get(CERT_VARIABLE))
+        directory = find_directory()
+        has_ca = directory is not None and directory.is_named and os.path.exists(directory.ca_file)
+        tls = has_ca or bool(os.environ.get(CA_VARIABLE) or os.environ.get(CERT_VARIABLE))
     return f"{'https' if tls else 'http'}://{address}" if _HOST_AND_PORT.fullmatch(address) else address
 
 

@@ -21,7 +21,7 @@ import typer
 
 from oarlock.base.stdio import printable
 from oarlock.cli.command_client import CommandClient
-from oarlock.cli.connections import connect, split_endpoints
+from oarlock.cli.connections import connect, create_client, split_endpoints
 from oarlock.cli.endpoint_survey import SEVERAL_CLUSTERS, describe_split
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import FAILED, UNKNOWN, CommandError, Output, print_result
@@ -99,8 +99,9 @@ def health(
 
       oarlock health --ready --wait 5m -e 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379
     """
-    urls, deadline = split_endpoints(endpoint), time.monotonic() + wait
+    deadline = time.monotonic() + wait
     try:
+        urls = split_endpoints(endpoint) if endpoint else create_client((), token).urls
         with contextlib.ExitStack() as stack:
             clients = {url: stack.enter_context(connect([url], token)) for url in urls}
             while (report := _check_all(clients, timeout, with_overview=not ready)).failure:
@@ -156,7 +157,7 @@ def _check(client: CommandClient, url: str, seconds: float, *, with_overview: bo
             return Check(failure)
         from oarlock.cli.top.source import ClusterSource  # This imports pydantic, which --ready does not need.
 
-        return Check(failure, ClusterSource(client, [url]).overview())
+        return Check(failure, ClusterSource(client).overview())
     except CallError as error:
         # A member that is not ready may be unable to verify a valid token.
         if not failure and (isinstance(error, WrongEndpoint) or error.problem.get("status") in (400, 401, 403, 404)):

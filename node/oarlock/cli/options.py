@@ -30,6 +30,7 @@ EndpointOption = Annotated[
         "-e",
         envvar="OARLOCK_ENDPOINTS",
         help="Client URL or HOST:PORT of any member. To give several, repeat the option or separate them with commas.",
+        show_default="from the credentials directory, or http://127.0.0.1:2379",
     ),
 ]
 
@@ -79,5 +80,5 @@ ImpliedPrefixOption = Annotated[
     bool, typer.Option("--prefix", help="This flag is optional, because the command always takes a prefix.")
 ]
 
-DEFAULT_ENDPOINTS = ["http://127.0.0.1:2379"]
+DEFAULT_ENDPOINTS: list[str] = []  # The client then chooses the endpoints.
 DEFAULT_PEERS = ["http://127.0.0.1:2380"]

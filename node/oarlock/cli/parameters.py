@@ -56,7 +56,7 @@ class _Parameter:
         elif isinstance(kind, type) and issubclass(kind, Enum) and value in list(kind):
             value = kind(value)
         elif self.value_is_missing(value):
-            if self.required or self.multiple or self.nargs == -1:
+            if self.required or ((self.multiple or self.nargs == -1) and self.default != []):
                 return super().process_value(ctx, value)  # type: ignore[misc]
         elif kind not in (str, list[str]):
             return super().process_value(ctx, value)  # type: ignore[misc]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Sequence
+from collections.abc import Callable
 from functools import cached_property
 from math import inf
 from typing import Any, NamedTuple, Protocol
@@ -21,7 +21,7 @@ from oarlock.client.encoding import (
     to_bytes,
     to_json,
 )
-from oarlock.client.endpoints import Endpoints, parse_urls
+from oarlock.client.endpoints import Endpoints
 from oarlock.client.responses import Item, check_response, item_in, item_of, result_of, text_in, was_found
 from oarlock.client.retries import (
     QUICK_SECONDS,
@@ -75,9 +75,8 @@ class KeyListing(NamedTuple):
 
 
 class Calls:
-    def __init__(self, endpoints: Sequence[str | Sequence[str]], timeout: float) -> None:
-        self.endpoints = Endpoints(parse_urls(endpoints))
-        self.urls, self.timeout = self.endpoints.urls, timeout
+    def __init__(self, urls: list[str] | Callable[[], list[str]], timeout: float) -> None:
+        self.endpoints, self.timeout = Endpoints(urls), timeout
         self.waiters: set[object] = set()  # this client's lock acquisitions (`LockLifecycle`) that are still waiting
         self._retrier = Retrier(self.endpoints, timeout)
         self.send = self._retrier.send

@@ -14,14 +14,18 @@ from typing import Any
 
 import httpx
 
+from oarlock.base.credentials_directory import HOW_TO_SUPPLY, find_directory
+from oarlock.client.responses import advice_of, notes_of
 from oarlock.errors import CallError, WrongEndpoint
 from oarlock.tls import (
+    CA_VARIABLE,
     CERT_VARIABLE,
     MAYBE_REJECTED,
     NOT_TLS,
     REMEDIES,
     TlsError,
     certificate_infos,
+    client_context_from_file,
     default_client_context,
 )
 
@@ -31,15 +35,26 @@ OTHER_MACHINE = "this cluster runs "  # The client port starts with these words 
 
 UNKNOWN_SENTENCE = "The write may have been applied. Check the current state before you retry it."
 NOT_APPLIED_SENTENCE = "Nothing was changed."
-CA_REMEDY = "Pass the CA certificate with `oarlock --ca-file FILE COMMAND` or OARLOCK_CA_FILE"
+CA_REMEDY = f"Pass the CA certificate with `oarlock --ca-file FILE COMMAND` or OARLOCK_CA_FILE, or {HOW_TO_SUPPLY}"
 
 
 def trusted_context() -> ssl.SSLContext:
-    """Returns a TLS context that trusts the CA in OARLOCK_CA_FILE, or else the system's CAs. Raises CallError."""
+    """Returns a TLS context for a peer port. Raises CallError.
+
+    It trusts the CA in OARLOCK_CA_FILE, or else both the credentials directory's CA and the system's CAs. The directory
+    lists no peer URLs, so it may belong to a different cluster. It may also be missing, until a command creates it.
+    """
+    directory = None if os.environ.get(CA_VARIABLE) else find_directory()
     try:
-        return default_client_context()
+        if directory is None or not os.path.exists(directory.ca_file):
+            return default_client_context()
+        context = client_context_from_file(directory.ca_file)
     except TlsError as error:
+        if directory is not None and not directory.is_named:
+            return default_client_context()
         raise CallError(str(error), reason="file_error") from None
+    context.load_default_certs()
+    return context
 
 
 def problem_of(response: httpx.Response) -> dict[str, Any]:
@@ -112,7 +127,7 @@ def foreign_server(url: str, response: httpx.Response, *, write: bool) -> CallEr
 
 def connect_failed(url: str, error: httpx.HTTPError, *, write: bool = False) -> CallError:
     """Returns the error for a failed connection attempt. The request was not sent, so nothing was changed."""
-    end = f". {NOT_APPLIED_SENTENCE}" if write else ""
+    end = notes_of(error) + (f". {NOT_APPLIED_SENTENCE}" if write else "")
     text = f"{url} cannot be reached: {_describe_error(error)}"
     cause: BaseException | None = error
     while cause is not None:
@@ -126,7 +141,7 @@ def connect_failed(url: str, error: httpx.HTTPError, *, write: bool = False) -> 
 
 def no_response(url: str, error: httpx.HTTPError, *, write: bool = False) -> CallError:
     """Returns the error for a request that was sent but got no response. The outcome of such a request is unknown."""
-    end = f". {UNKNOWN_SENTENCE}" if write else ""
+    end = notes_of(error) + (f". {UNKNOWN_SENTENCE}" if write else "")
     text = f"{url} did not respond: {_describe_error(error)}"
     closed = isinstance(error, (httpx.ReadError, httpx.RemoteProtocolError))
     if closed and url.startswith("https:"):
@@ -183,6 +198,7 @@ def call_error(response: httpx.Response, *, write: bool, url: str = "") -> CallE
     """Converts a member's error response to a CallError. If `url` is a URL, the error message starts with that URL."""
     problem = problem_of(response)
     text = f"{url}{': ' if url else ''}{problem.get('detail') or problem.get('title')} ({problem['code']})"
+    text += advice_of(response, problem["code"])
     if not write:
         return CallError(text, problem=problem)
     if problem.get("outcome") == "not_applied":

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import os
 import re
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable
 
 import httpx
 
@@ -26,16 +25,15 @@ def without_credentials(url: str) -> str:
     return _CREDENTIALS.sub("", url)
 
 
-def parse_urls(endpoints: Iterable[str | Sequence[str]]) -> list[str]:
-    """Accepts URLs, lists of URLs, and URLs separated by commas. Raises ValueError."""
-    texts = [text for endpoint in endpoints for text in ([endpoint] if isinstance(endpoint, str) else endpoint)]
-    texts = texts or [os.environ.get("OARLOCK_ENDPOINTS", DEFAULT_ENDPOINTS)]
+def parse_urls(texts: Iterable[str]) -> list[str]:
+    """Accepts URLs, and URLs separated by commas. Raises ValueError."""
     urls = [url.strip().rstrip("/") for text in texts for url in text.split(",") if url.strip()]
-    for url in urls:
+    for position, url in enumerate(urls):
         if not is_base_url(url):
-            raise ValueError(
-                f"{without_credentials(url)!r} is not the URL of a member; use the form {DEFAULT_ENDPOINTS}"
-            )
+            # A comma in a password splits the URL in two. The first part has no @, but still has credentials to hide.
+            rest = next((later for later in urls[position + 1 :] if "@" in later), "://")
+            shown = re.sub(r"(?s)^(\w+://)?.*@", r"\1", url if "://" in rest else url + rest)
+            raise ValueError(f"{shown!r} is not the URL of a member; use the form {DEFAULT_ENDPOINTS}")
     return urls
 
 
@@ -43,14 +41,24 @@ class Endpoints:
     """The member URLs that one client connects to.
 
     Threads share this object without a lock. A race is harmless, because it can change only the order of the attempts.
+
+    `urls` are distinct. If they can change, pass a function that returns them, such as `Credentials.urls`.
     """
 
-    def __init__(self, urls: Sequence[str]) -> None:
-        self.urls = list(dict.fromkeys(urls))
+    def __init__(self, urls: list[str] | Callable[[], list[str]]) -> None:
+        self._latest = urls if callable(urls) else lambda: urls
         self._first = 0  # the index of the leader's URL, if the leader is known
         self._members: dict[str, str] = {}  # the URL of each node ID
         self._tried: set[str] = set()
         self._avoided_until: dict[str, float] = {}
+
+    @property
+    def urls(self) -> list[str]:
+        return self._latest()
+
+    def changed_since(self, urls: list[str]) -> bool:
+        """Returns True if the endpoints or their credentials have changed since `self.urls` was this list."""
+        return self._latest() is not urls
 
     @property
     def confirmed(self) -> bool:
@@ -65,8 +73,8 @@ class Endpoints:
 
     def in_order(self) -> list[str]:
         """Returns all URLs in the order in which to try them. URLs that recently timed out come last."""
-        now, first = time.monotonic(), self._first
-        rotated = self.urls[first:] + self.urls[:first]
+        now, first, urls = time.monotonic(), self._first, self.urls
+        rotated = urls[first:] + urls[:first]
         return sorted(rotated, key=lambda url: max(now, self._avoided_until.get(url, now)))
 
     def responded(self, url: str, headers: httpx.Headers) -> None:
@@ -79,11 +87,19 @@ class Endpoints:
         member, leader = headers.get("oarlock-member"), headers.get("oarlock-leader", "")
         if member:
             self._members[member] = url
-        untried = [endpoint for endpoint in self.urls if endpoint not in self._tried] if leader else []
-        self._first = self.urls.index(self._members.get(leader) or next(iter(untried), url))
+        urls = self.urls
+        untried = [endpoint for endpoint in urls if endpoint not in self._tried] if leader else []
+        for preferred in (self._members.get(leader), *untried, url):
+            if preferred in urls:
+                self._first = urls.index(preferred)
+                break
 
     def failed(self, url: str, *, timed_out: bool) -> None:
         self._tried.add(url)
-        self._first = (self.urls.index(url) + 1) % len(self.urls)
+        if url in (urls := self.urls):
+            self._first = (urls.index(url) + 1) % len(urls)
         if timed_out:
-            self._avoided_until[url] = time.monotonic() + AVOID_SECONDS
+            self.avoid(url)
+
+    def avoid(self, url: str) -> None:
+        self._avoided_until[url] = time.monotonic() + AVOID_SECONDS

@@ -26,12 +26,12 @@ from typing import Any, Generic, TypeVar
 import httpx
 
 from oarlock.base.http_clients import AsyncHttpClient, HttpClient
-from oarlock.base.text import decode_text
 from oarlock.version import __version__
 
 H = TypeVar("H")
 
 USER_AGENT = f"oarlock-client/{__version__}"
+HEADERS = {"user-agent": USER_AGENT, "accept-encoding": "identity"}  # a compressing proxy would delay watch events
 IDLE_SECONDS = 5.0  # httpx does not reuse a connection that has been idle for longer
 
 inherited: list[object] = []
@@ -72,27 +72,6 @@ class QuietAsyncClient(AsyncHttpClient):
             return await super().send(request, **options)
         finally:
             _is_own_request.set(False)
-
-
-def default_headers(token: str | None) -> dict[str, str]:
-    """Returns the headers of every request. Raises ValueError for an unusable token."""
-    secret = clean_token(os.environ.get("OARLOCK_CLIENT_TOKEN", "") if token is None else token)
-    headers = {"user-agent": USER_AGENT, "accept-encoding": "identity"}  # a compressing proxy would delay watch events
-    return headers | ({"authorization": f"Bearer {secret}"} if secret else {})
-
-
-def clean_token(text: str) -> str:
-    """Returns the token without a byte-order mark or surrounding whitespace. The result may be empty.
-
-    Raises ValueError if the token cannot be sent in an HTTP header. No error message contains the token.
-    """
-    # The token often comes from a file through the environment, where Python escapes the bytes that it cannot decode.
-    token = decode_text(text.encode(errors="surrogateescape"), "the client token").strip()
-    if len(token.split()) > 1:
-        raise ValueError("the client token contains a space or a line break; give exactly one token, on one line")
-    if not token.isascii() or not token.isprintable():
-        raise ValueError("the client token contains a character that is not visible ASCII; copy the token again")
-    return token
 
 
 class Pools(Generic[H]):

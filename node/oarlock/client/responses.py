@@ -9,9 +9,13 @@ from typing import Any, Literal, NamedTuple
 
 import httpx
 
+from oarlock.base.credentials_directory import HOW_TO_SUPPLY
 from oarlock.client.endpoints import without_credentials
 from oarlock.errors import Compacted, Conflict, Error, Held, Lost, MachineError, NotYet, Outcome, Rejected
 from oarlock.tls import MAYBE_REJECTED, NOT_TLS, REMEDIES
+
+ADVICE = "oarlock_advice"
+"""The extension of a response that says where the client's URL or credentials came from. See `transports.py`."""
 
 _KINDS: dict[str, type[Error]] = {
     "precondition_failed": Conflict,
@@ -186,10 +190,17 @@ def is_wrong_address(error: Error) -> bool:
     return error.code in _WRONG_ADDRESS_CODES and not is_temporary(error)
 
 
+def may_be_outdated(error: Error) -> bool:
+    """Returns True if different credentials or endpoints might avoid the error."""
+    return error.code in ("unauthenticated", "unreachable") or is_wrong_address(error)
+
+
 def unreachable(url: str, error: httpx.HTTPError) -> Error:
     cause = (str(error) or type(error).__name__) + _tls_remedy(error)
     if url.startswith("https:") and isinstance(error, (httpx.ReadError, httpx.RemoteProtocolError)):
         cause = f"{cause.rstrip('.')}. {MAYBE_REJECTED}"
+    if notes := notes_of(error):
+        cause = cause.rstrip(".") + notes
     never_sent = isinstance(error, (httpx.ConnectError, httpx.ConnectTimeout))
     return Error(
         f"{without_credentials(url)} did not respond: {cause}",
@@ -200,14 +211,34 @@ def unreachable(url: str, error: httpx.HTTPError) -> Error:
     )
 
 
-def _tls_remedy(error: BaseException | None) -> str:
-    while error is not None:
-        if isinstance(error, ssl.SSLCertVerificationError):
-            return f". {REMEDIES.get(error.verify_code, 'Give the CA certificate with ca_file=... or OARLOCK_CA_FILE')}"
-        if isinstance(error, ssl.SSLError) and error.reason in NOT_TLS:
-            return ". This port does not use TLS; use http://"
+def _tls_remedy(error: httpx.HTTPError) -> str:
+    if unverified := verification_error(error):
+        default = f"Give the CA certificate with ca_file=... or OARLOCK_CA_FILE, or {HOW_TO_SUPPLY}"
+        return f". {REMEDIES.get(unverified.verify_code, default)}"
+    return ". This port does not use TLS; use http://" if getattr(_tls_error(error), "reason", "") in NOT_TLS else ""
+
+
+def _tls_error(error: BaseException | None) -> ssl.SSLError | None:
+    while error is not None and not isinstance(error, ssl.SSLError):
         error = error.__context__
-    return ""
+    return error
+
+
+def verification_error(error: httpx.HTTPError) -> ssl.SSLCertVerificationError | None:
+    """Returns the cause of a connection attempt that failed because the server's certificate was not accepted."""
+    cause = _tls_error(error) if isinstance(error, httpx.ConnectError) else None
+    return cause if isinstance(cause, ssl.SSLCertVerificationError) else None
+
+
+def notes_of(error: httpx.HTTPError) -> str:
+    """Returns the sentences to append that say where the URL or the CA came from."""
+    return "".join(f". {note}" for note in getattr(error, "__notes__", ()))
+
+
+def advice_of(response: httpx.Response, code: str) -> str:
+    """Returns the sentences to append to an error with this code that say where the URL or the token came from."""
+    advice = response.extensions.get(ADVICE) if code in ("unauthenticated", "tls_required") else None
+    return f". {advice}" if advice else ""
 
 
 def error_of(answer: httpx.Response) -> Error:
@@ -220,9 +251,13 @@ def error_of(answer: httpx.Response) -> Error:
         error = error_in(answer.json(), answer.status_code)
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         return foreign_response(answer)
+    advice = advice_of(answer, error.code)
     if is_wrong_address(error):
         reason = f"{_base_url(answer)} is the wrong scheme, port or path for this call. The member reports: {error}"
-        return Error(reason, code=error.code, outcome=error.outcome, status=error.status)
+        return Error(reason + advice, code=error.code, outcome=error.outcome, status=error.status)
+    if advice:
+        error.message += advice
+        error.args = (error.message,)
     return error
 
 

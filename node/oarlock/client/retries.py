@@ -6,6 +6,7 @@ This module does no I/O. It yields steps for `sync.py` and `aio.py` to perform. 
   unresponsive member therefore cannot use up the timeout, and a slow member can still respond.
 * All attempts of a write that can take effect carry the same idempotency key, so the write is applied at most once.
 * An error has the outcome `not_applied` only if it is certain that no attempt was applied.
+* A rejected token or a wrong URL is final, unless the credentials or the endpoints have changed since the attempt.
 
 The cluster rejects an unknown UUIDv7 that is five minutes old by the leader's clock, and reports that age. The client
 derives the leader's time from the age, and dates its next keys accordingly (safety rule 30, idempotency records).
@@ -33,7 +34,9 @@ from oarlock.client.responses import (
     is_members_error,
     is_temporary,
     is_wrong_address,
+    may_be_outdated,
     unreachable,
+    verification_error,
 )
 from oarlock.errors import Error
 
@@ -51,6 +54,7 @@ LATE_SECONDS = 0.05  # extra time after the deadline, in which open attempts can
 LAST_ATTEMPT_SECONDS = 0.5  # if a write was certainly not applied, a retry starts only if this much time is left
 FIRST_PAUSE_SECONDS = 0.05
 LAST_PAUSE_SECONDS = 1.0
+UNVERIFIED_ROUNDS = 4  # A new client gives up after this many rounds in which its CA has verified no server.
 
 KEY_LIFETIME_SECONDS = 240.0  # The cluster remembers a key for a minute longer, which leaves a retry time to arrive.
 PROMPT_SECONDS = 1.0  # No proxy is expected to give up on a member sooner.
@@ -218,7 +222,7 @@ class Retrier:
         call, pause = _Call(self, write, attempt_seconds, prompt_seconds), FIRST_PAUSE_SECONDS
         reply: AttemptResult | None = None
         while True:
-            for url in self.endpoints.in_order():
+            for url in call.next_round():
                 remaining = deadline - time.monotonic()
                 if call.errors and remaining <= 0:
                     break
@@ -239,7 +243,7 @@ class Retrier:
                     return response
             # If the deadline interrupted a retry, the outcome would change from "not_applied" to "unknown".
             margin = min(LAST_ATTEMPT_SECONDS, timeout / 4) if write and not write.may_be_applied else 0.0
-            if time.monotonic() + pause + margin >= deadline or not any(map(is_temporary, call.errors.values())):
+            if time.monotonic() + pause + margin >= deadline or not call.may_succeed_later():
                 break
             if reply is None:  # the wait for the silent member has already served as the pause
                 continue
@@ -261,10 +265,24 @@ class _Call:
     ) -> None:
         self._endpoints, self._write, self.attempt_seconds = retrier.endpoints, write, attempt_seconds
         self._key_clock, self._prompt_seconds, self._keys = retrier.key_clock, prompt_seconds, 1
-        # Maps the id() of a request to the request, its endpoint and its start time.
-        self.open: dict[int, tuple[AttemptStep, str, float]] = {}
+        # Maps the id() of a request to the request, its endpoint, its start time and `Endpoints.urls` at that time.
+        self.open: dict[int, tuple[AttemptStep, str, float, list[str]]] = {}
         self.errors: dict[str, Error] = {}  # the latest error of each endpoint, oldest first
         self._unknown = write is not None and write.may_be_applied
+        self._is_outdated = False  # True if an attempt has failed with credentials that have since been replaced
+        self._unverified = 0  # the number of consecutive attempts that failed to verify the server's certificate
+
+    def next_round(self) -> list[str]:
+        """Returns the endpoints to try."""
+        if self._is_outdated:
+            self.errors, self._is_outdated, self._unverified = {}, False, 0
+        return self._endpoints.in_order()
+
+    def may_succeed_later(self) -> bool:
+        if self._is_outdated:
+            return True
+        has_wrong_ca = not self._endpoints.confirmed and self._unverified >= UNVERIFIED_ROUNDS * len(self.errors)
+        return not has_wrong_ca and any(map(is_temporary, self.errors.values()))
 
     def started(self, url: str, request: AttemptStep) -> None:
         """Raises Error if the attempt must not be sent."""
@@ -277,7 +295,7 @@ class _Call:
             raise Error(reason, code="idempotency_expired", outcome="unknown", status=409)
         if write and not write.may_be_applied:
             write.unapplied_at = now
-        self.open[id(request)] = request, url, now
+        self.open[id(request)] = request, url, now, self._endpoints.urls
         self._update_write()
 
     def record_timeout(self, url: str) -> None:
@@ -289,10 +307,14 @@ class _Call:
         Raises Error if a write gets one of the statuses in `_BEFORE_THE_LOG`. The member has then rejected the write
         without looking up its idempotency key, so the response does not show whether an earlier attempt was applied.
         """
-        _, url, started_at = self.open.pop(id(reply.request))
-        result = reply.result
+        _, url, started_at, urls = self.open.pop(id(reply.request))
+        result, has_changed = reply.result, self._endpoints.changed_since(urls)
+        is_unverified = isinstance(result, httpx.HTTPError) and verification_error(result)
+        self._unverified = self._unverified + 1 if is_unverified else 0
         if isinstance(result, httpx.HTTPError):
             error = unreachable(url, result)
+        elif has_changed and not result.is_success and may_be_outdated(error_of(result)):
+            error = error_of(result)
         elif self._corrects_key(result, time.monotonic() - started_at):
             reason = "the leader's clock is ahead of this host's, so the write needed a new idempotency key; try again"
             error = Error(reason, code="clock_skew", retryable=True, status=503)
@@ -307,6 +329,7 @@ class _Call:
             return result
         else:
             error = error_of(result)
+        self._is_outdated |= has_changed
         self._unknown = self._unknown or error.outcome == "unknown"
         self._update_write()
         self._record_failure(url, error, timed_out=isinstance(result, httpx.TimeoutException))

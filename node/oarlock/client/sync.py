@@ -14,13 +14,14 @@ import httpx
 
 from oarlock.client.calls import TIMEOUT_SECONDS, Calls, FenceSource, conditions
 from oarlock.client.cancellation import Cancellation, check_type, raise_if_canceled
-from oarlock.client.certificate import tls_context
+from oarlock.client.credentials import Credentials
 from oarlock.client.live_queries import LiveQueryState
-from oarlock.client.pools import Pools, QuietClient, default_headers, inherited
+from oarlock.client.pools import HEADERS, Pools, QuietClient, inherited
 from oarlock.client.responses import Change, Item, Listing
 from oarlock.client.retries import Steps
 from oarlock.client.sync_leases import Lease, Lock, Term, finish_releases
 from oarlock.client.sync_steps import StepExecutor, interrupted_by
+from oarlock.client.transports import Transport
 from oarlock.client.txn_buffer import TxnBuffer
 from oarlock.client.typed_calls import Method
 from oarlock.client.waiting import Waiting
@@ -46,31 +47,38 @@ class Client:
     The constructor takes these arguments:
 
     * `endpoints`: the members' client URLs, as separate arguments, in a list, or separated by commas. The default
-      is `OARLOCK_ENDPOINTS`, or else `http://127.0.0.1:2379`.
+      is `OARLOCK_ENDPOINTS`, then the credentials directory, and then `http://127.0.0.1:2379`.
     * `timeout`: the time in seconds for all attempts of one call.
+    * `credentials`: a directory with the files `endpoint`, `ca.crt`, `token`, `tls.crt` and `tls.key`, each of which is
+      optional. The default is `OARLOCK_CREDENTIALS`, or else `/var/run/secrets/oarlock` if that exists. An empty string
+      selects no directory. The other arguments and their variables override single files. The directory's token and
+      certificate go only to its own endpoints, or to a server that its `ca.crt` verifies.
     * `token`: the client token, if authentication is enabled. The default is `OARLOCK_CLIENT_TOKEN`.
     * `ca_file`: the path of the CA certificate that signs the members' certificates. The default is
-      `OARLOCK_CA_FILE`, or else the system's CAs.
-    * `cert_file` and `key_file`: the paths of a client certificate and its key, which are read again when they change.
-      The defaults are `OARLOCK_CERT_FILE` and `OARLOCK_KEY_FILE`. One file may contain both.
+      `OARLOCK_CA_FILE`, then the credentials directory, and then the system's CAs.
+    * `cert_file` and `key_file`: the paths of a client certificate and its key. The defaults are `OARLOCK_CERT_FILE`
+      and `OARLOCK_KEY_FILE`. One file may contain both.
 
-    The constructor raises `ValueError` for an unusable URL, timeout or token, and `oarlock.tls.TlsError` for an
-    unusable `ca_file`, `cert_file` or `key_file`.
+    The client follows changes to all these files. The constructor raises `ValueError` for an unusable URL, timeout,
+    token or directory, and `oarlock.tls.TlsError` for an unusable CA, certificate or key.
     """
 
     def __init__(
         self,
         *endpoints: str | Sequence[str],
         timeout: float = TIMEOUT_SECONDS,
+        credentials: str | os.PathLike[str] | None = None,
         token: str | None = None,
         ca_file: str | None = None,
         cert_file: str | None = None,
         key_file: str | None = None,
     ) -> None:
         """Creates a client. No connection is opened before the first call."""
-        self._calls = Calls(endpoints, timeout)
-        headers, context = default_headers(token), tls_context(ca_file, cert_file, key_file)
-        self._pools = Pools[httpx.Client](lambda: QuietClient(headers=headers, verify=context, trust_env=False))
+        self._credentials = source = Credentials(endpoints, credentials, token, ca_file, cert_file, key_file)
+        self._calls = Calls(source.urls, timeout)
+        self._pools = Pools[httpx.Client](
+            lambda: QuietClient(headers=HEADERS, transport=Transport(source), trust_env=False)
+        )
         self._performer = StepExecutor(self._pools)
 
     def __enter__(self) -> Self:

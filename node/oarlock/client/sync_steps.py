@@ -23,6 +23,7 @@ import httpx
 from oarlock.base.http_clients import drop_tracebacks
 from oarlock.client.cancellation import Cancellation, on_cancel, raise_if_canceled
 from oarlock.client.pools import Pools, inherited
+from oarlock.client.responses import ADVICE
 from oarlock.client.retries import AttemptResult, AttemptStep, Steps
 
 T = TypeVar("T")
@@ -122,9 +123,11 @@ def _exchange(http: httpx.Client, request: AttemptStep, seconds: float | None) -
         pieces.append(piece)
         if time.monotonic() > request.deadline:
             raise httpx.ReadTimeout("the response was not complete within the timeout")
-    return httpx.Response(
+    complete = httpx.Response(
         response.status_code, headers=response.headers, content=b"".join(pieces), request=response.request
     )
+    complete.extensions[ADVICE] = response.extensions.get(ADVICE)
+    return complete
 
 
 @contextlib.contextmanager

@@ -2,6 +2,7 @@
 
 * If no member has ever responded to the client, a watch fails after the timeout. Once any member has responded, the
   watch keeps retrying for as long as an outage lasts.
+* If a stream's token is revoked, the stream is opened again, because the client may have a new token.
 * If the cluster has been replaced, a watch never resumes from its old revision in the new cluster.
 """
 
@@ -28,6 +29,7 @@ from oarlock.client.responses import (
     is_members_error,
     is_temporary,
     is_wrong_address,
+    may_be_outdated,
     unreachable,
 )
 from oarlock.client.retries import (
@@ -64,6 +66,7 @@ class StreamState(ABC, Generic[T]):
     def __init__(self, calls: Calls) -> None:
         self._calls = calls
         self._cluster = ""
+        self._urls, self._is_open = calls.endpoints.urls, False
         self._url, self._partial, self._lines = "", bytearray(), 0
         self._idle_seconds, self._pause = QUIET_SECONDS, 0.0
         self._errors: dict[str, Error] = {}  # the latest error of each endpoint since the last message
@@ -92,7 +95,7 @@ class StreamState(ABC, Generic[T]):
 
         Returns the items to yield to the user before the stream is opened, such as the current keys of a watch.
         """
-        self._url = ""
+        self._url, self._urls, self._is_open = "", self._calls.endpoints.urls, False
         if self._pause:
             yield PauseStep(jittered(self._pause))
         self._pause = min(2 * self._pause, LAST_PAUSE_SECONDS) or FIRST_PAUSE_SECONDS
@@ -122,6 +125,7 @@ class StreamState(ABC, Generic[T]):
         if not is_from_member(check_response(response)):
             raise foreign_response(response)
         self._calls.endpoints.responded(self._url, response.headers)
+        self._is_open = True
         cluster = response.headers.get("oarlock-cluster", "")
         if cluster and self._cluster and cluster != self._cluster:
             self._cluster_replaced(f"its ID changed from {self._cluster} to {cluster}")
@@ -168,6 +172,11 @@ class StreamState(ABC, Generic[T]):
             closed = httpx.RemoteProtocolError("the stream was closed")
             cause = unreachable(self._url, cause if isinstance(cause, httpx.HTTPError) else closed)
         cause.outcome = "not_applied"
+        if self._is_open and cause.code == "unauthenticated":
+            return
+        if self._calls.endpoints.changed_since(self._urls) and may_be_outdated(cause):
+            self._errors.clear()
+            return
         if not (is_temporary(cause) or is_wrong_address(cause) or cause.retryable):
             raise cause
         if self._url:
@@ -181,7 +190,7 @@ class StreamState(ABC, Generic[T]):
         if self._failing_since is None:
             self._failing_since = time.monotonic()
         errors = list(self._errors.values())
-        tried_all = len(errors) >= len(self._calls.urls) or not self._url
+        tried_all = len(errors) >= len(self._calls.endpoints.urls) or not self._url
         overdue = time.monotonic() + self._pause >= self._failing_since + self._calls.timeout
         error = most_informative(errors)
         if not self._reached_cluster:

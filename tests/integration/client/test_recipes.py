@@ -127,7 +127,7 @@ async def test_every_recipe_stays_correct_while_members_and_programs_are_killed(
 
 def feed(store: Client, count: int) -> list[str]:
     """Jobs, and changes of the configuration."""
-    patient = Client(*store._calls.urls, timeout=60)
+    patient = Client(*store._calls.endpoints.urls, timeout=60)
     jobs = []
     with patient:
         for number in range(count):

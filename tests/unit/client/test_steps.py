@@ -207,7 +207,8 @@ def test_a_watch_does_not_copy_an_incomplete_message_for_each_piece():
     "token", ["name.secret\r\n", "\ufeffname.secret", "\udcef\udcbb\udcbfname.secret", " name.secret "]
 )
 def test_a_token_from_a_file_is_cleaned(token):
-    assert Client(token=token)._pools.borrow().headers["authorization"] == "Bearer name.secret"
+    [route] = Client(URLS[0], token=token)._credentials.access.routes_to(httpx.URL(URLS[0]))
+    assert route.authorization == "Bearer name.secret"
 
 
 @pytest.mark.parametrize(
@@ -229,7 +230,7 @@ def test_an_unusable_url_is_rejected_by_the_constructor(url):
 
 
 def test_urls_may_be_given_as_arguments_lists_or_with_commas():
-    assert Client(f"{URLS[0]}, {URLS[1]}/", URLS[2:4], URLS[4])._calls.urls == URLS
+    assert Client(f"{URLS[0]}, {URLS[1]}/", URLS[2:4], URLS[4])._calls.endpoints.urls == URLS
 
 
 def test_numbers_and_bytes_are_sent_unchanged_or_rejected():

@@ -13,6 +13,7 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
+import httpx
 import pytest
 from tests.support.openssl_certificates import NAMES, NEW_KEY, openssl, plain_ca, signed
 from tests.support.tls_files import read_certificate, read_credentials
@@ -20,7 +21,7 @@ from tests.support.tls_files import read_certificate, read_credentials
 from oarlock import tls
 from oarlock.cli.serve import cert_reload
 from oarlock.cli.serve.cert_reload import CertificateReloader
-from oarlock.client.certificate import tls_context
+from oarlock.client.credentials import Credentials
 from oarlock.peers.client import PeerClient
 from oarlock.peers.tokens import ClusterTokens
 from oarlock.tls import TlsError, TlsFiles, client_context_from_file, pem
@@ -156,9 +157,8 @@ def test_common_layouts_of_a_file_give_the_same_result(files: TlsFiles, layout: 
         path.write_bytes(LAYOUTS[layout](path.read_bytes()))
     member = read_credentials(files)
     assert (member.certificate, member.authorities) == (expected.certificate, expected.authorities)
-    assert handshake(
-        tls_context(*map(str, (files.authority, files.certificate, files.key))), member.peer_port
-    ).getpeercert()
+    client = Credentials(["https://a"], "", "", *map(str, (files.authority, files.certificate, files.key)))
+    assert handshake(client.access.routes_to(httpx.URL("https://a"))[0].context, member.peer_port).getpeercert()
 
 
 def test_no_ca_of_a_joined_file_is_silently_skipped(files: TlsFiles, tmp_path: Path) -> None:

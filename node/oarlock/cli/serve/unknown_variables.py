@@ -16,7 +16,7 @@ MAX_REPORTED = 20
 # the member's start, and because the operator and the tools are not installed with the member.
 _OF_COMMANDS = (
     *("ARCHIVE", "ARCHIVE_IDENTITY", "CA_FILE", "CERT_FILE", "CLIENT_TOKEN", "ENDPOINTS", "KEY_FILE", "TOKEN_FILE"),
-    "TOKEN_HELD",
+    *("CREDENTIALS", "TOKEN_HELD"),
 )
 _OF_OPERATOR = re.compile("OPERATOR_.*|ARCHIVER_HOME|BACKUP|EPHEMERAL_BYTES|KUBERNETES_CA|POD_NAMESPACE|SCRATCH_BYTES")
 _OF_TOOLS = re.compile(

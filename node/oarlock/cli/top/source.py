@@ -28,8 +28,8 @@ class ClusterSource:
     Each member records its own data for the charts, so the charts would show a different history after each switch.
     """
 
-    def __init__(self, client: CommandClient, urls: list[str]) -> None:
-        self._client, self._urls = client, list(urls)
+    def __init__(self, client: CommandClient) -> None:
+        self._client, self._urls = client, client.urls
 
     def overview(self, after: int | None = None) -> OverviewResponse:
         """Fetches the cluster overview. To wait for a newer one, pass the previous `time_ms` as `after`.
@@ -56,6 +56,8 @@ class ClusterSource:
         Raises CallError if every endpoint fails. If a member returned an error response, that error is raised rather
         than a connection error, because it is more likely to name the cause.
         """
+        if set(urls := self._client.urls) != set(self._urls):
+            self._urls = urls
         errors: list[CallError] = []
         for url in list(self._urls):
             try:
