@@ -14,7 +14,7 @@ import httpx
 import pytest
 from tests.integration.support.threaded_members import TOKEN
 from tests.support import fork_server
-from tests.support.process_cluster import free_ports
+from tests.support.process_cluster import OPEN_BOOTSTRAP, free_ports
 from tests.support.waiting import wait_until
 
 import oarlock
@@ -100,7 +100,7 @@ def test_rolling_loss_of_all_data_needs_the_override(deployment: Deployment, ord
         wait_until(lambda number=number: deployment.status(number)["known_cluster"])
     wait_until(lambda: "--force-empty" in deployment.rejection(0))
     assert "cluster yet" not in deployment.rejection(0)
-    deployment.run("cluster", "bootstrap", "--force-empty", "--peer", ",".join(deployment.urls))
+    deployment.run(*OPEN_BOOTSTRAP, "--force-empty", "--peer", ",".join(deployment.urls))
     assert deployment.members[1].do(Counter.add) == 1
 
 

@@ -23,8 +23,8 @@ MAX_EDITS = 2  # the inserted, deleted or replaced characters of a misspelled se
 # These names omit the prefix. They are listed here, and checked by a test, because importing every command would delay
 # the member's start, and because the operator and the tools are not installed with the member.
 _OF_COMMANDS = (
-    *("ARCHIVE", "ARCHIVE_IDENTITY", "CA_FILE", "CERT_FILE", "CLIENT_TOKEN", "CREDENTIALS", "ENDPOINTS", "KEY_FILE"),
-    *("TOKEN_FILE", "TOKEN_HELD"),
+    *("ARCHIVE", "ARCHIVE_IDENTITY", "CA_FILE", "CERT_FILE", "CLIENT_TOKEN", "ENDPOINTS", "KEY_FILE", "TOKEN_FILE"),
+    *("CREDENTIALS", "TOKEN_HELD"),
 )
 _OF_OPERATOR = re.compile("OPERATOR_.*|ARCHIVER_HOME|BACKUP|EPHEMERAL_BYTES|KUBERNETES_CA|POD_NAMESPACE|SCRATCH_BYTES")
 _OF_TOOLS = re.compile(
