@@ -56,12 +56,17 @@ async def test_a_page_of_another_site_cannot_write(console: Console, store: Serv
     assert (await store.http.get("/v1/kv/k")).status_code == 404
 
 
-async def test_a_site_that_points_its_name_at_the_member_cannot_write(console: Console, store: Served) -> None:
+async def test_a_site_that_points_its_name_at_the_member_cannot_read_or_write(console: Console, store: Served) -> None:
     console.allow_statuses(403)
-    assert (
-        await put(await console.open(store.url.replace("127.0.0.1", "other.test"), EMPTY), "rebound")
-        == "foreign_origin"
-    )
+    (await store.http.put("/v1/kv/private", content="value")).raise_for_status()
+    await console.page.goto(store.url.replace("127.0.0.1", "other.test") + "/version")
+    script = """async () => {
+        const disguises = [{}, {headers: {"Accept-Language": "", "User-Agent": "curl"}, referrerPolicy: "no-referrer"}];
+        const requests = [["/v1/kv/private"], ["/v1/kv?prefix="], ["/v1/snapshot"], ["/v1/kv/rebound", "PUT"]];
+        const send = (disguise) => requests.map(([path, method]) => fetch(path, {method, ...disguise}));
+        return Promise.all(disguises.flatMap(send).map(async (response) => (await (await response).json()).code));
+    }"""
+    assert await console.page.evaluate(script) == ["foreign_origin"] * 8
     assert await put(await console.open(store.url.replace("127.0.0.1", "localhost"), EMPTY), "rebound") == 201
 
 
