@@ -11,6 +11,7 @@ from typing import Annotated
 
 import typer
 
+from oarlock.base.credentials_directory import find_directory
 from oarlock.cli.cluster import auth
 from oarlock.cli.cluster.private_files import replace_files, reporting_file_errors
 from oarlock.cli.connections import connect_admin
@@ -89,6 +90,9 @@ def _previous_token_name(directory: Path) -> str | None:
 
 def _ca_file() -> dict[str, bytes]:
     """Returns the CAs that this command trusts, without any key in their file. Raises TlsError."""
-    if not (name := os.environ.get(CA_VARIABLE)):
+    name: str | Path | None = os.environ.get(CA_VARIABLE)
+    if not name and (own := find_directory()) is not None and own.is_named and own.ca_file.exists():
+        name = own.ca_file
+    if not name:
         return {}
     return {"ca.crt": b"".join(split_certificates(pem.certificates(pem.read(Path(name)), name)))}
