@@ -176,7 +176,7 @@ export const SECTIONS = {
     {"paragraph": ["The cluster tolerates fewer failures than it should, or a part of its spec is not met."]},
     {"code": "kubectl raft doctor NAME"},
     {"paragraph": ["Apply the remedy for the ", {"link": "reason of Degraded", "target": "reference/conditions.md#degraded"}, "."]},
-    {"paragraph": ["If ", {"code": "oarlock top"}, " or the console reports an unknown variable, the member runs without that setting. Correct the name, and restart the member. If they report a small memory limit, raise it to the ", {"link": "supported minimum", "target": "reference/limits.md#memory"}, " or more. If they report a clock, synchronize the clocks of all hosts."]},
+    {"paragraph": ["If ", {"code": "oarlock top"}, " or the console reports an unknown variable, the member runs without that setting. Correct the name, and restart the member. If they report a small memory limit, raise it to the ", {"link": "supported minimum", "target": "reference/limits.md#memory"}, " or more. If they report a clock, synchronize the clocks of all hosts. If they report a cluster without authentication, ", {"link": "secure it", "target": "run/security.md"}, "."]},
   ]},
   oarlockresourcestalled: {title: "OarlockResourceStalled", blocks: [
     {"paragraph": ["A RaftUser lacks the credentials that it requests, or a RaftBackupSchedule takes no backups."]},
