@@ -159,8 +159,8 @@ def test_newer_identity_format_is_rejected(disk: SimulatedFiles) -> None:
     """Rule 34: clearly, and whatever else the newer file holds."""
     open_directory(disk).close()
     disk.unlink(PATH / "identity")
-    write_file(disk, PATH / "identity", add_checksum(b'{"format":3,"who":["somebody"]}'))
-    with pytest.raises(NewerFormat, match="format version 3, but this version of Oarlock reads only formats up to 2"):
+    write_file(disk, PATH / "identity", add_checksum(b'{"format":4,"who":["somebody"]}'))
+    with pytest.raises(NewerFormat, match="format version 4, but this version of Oarlock reads only formats up to 3"):
         open_directory(disk)
 
 
