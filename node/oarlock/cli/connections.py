@@ -40,8 +40,8 @@ def create_client(endpoints: Sequence[str], token: str | None) -> CommandClient:
     from oarlock.cli.command_client import CommandClient
     from oarlock.client.credential_files import CredentialsError
 
-    if not endpoints:
-        os.environ.pop("OARLOCK_ENDPOINTS", None)  # It is blank, which for a command means the same as unset.
+    if not os.environ.get("OARLOCK_ENDPOINTS", "").strip():
+        os.environ.pop("OARLOCK_ENDPOINTS", None)  # For a command, unlike for `Client`, a blank variable is unset.
     try:
         return CommandClient(*(split_endpoints(endpoints) if endpoints else ()), token=token)
     except (TlsError, CredentialsError) as error:

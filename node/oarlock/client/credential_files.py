@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 import re
@@ -44,13 +45,33 @@ class Files(NamedTuple):
 
 
 @dataclass(frozen=True, repr=False)
+class KeyPair:
+    """A client certificate and its key, as they were last read from `files`."""
+
+    files: tuple[Path, Path]
+    content: tuple[bytes, bytes]
+
+    def load_into(self, context: ssl.SSLContext) -> None:
+        """Raises TlsError."""
+        certificate, key = self.files
+        with contextlib.suppress(OSError):  # This needs /dev/fd, and its errors hide OpenSSL's reason.
+            return load_pair(context, *self.content)
+        try:
+            return context.load_cert_chain(certificate, key, password=b"")
+        except OSError as error:
+            if getattr(error, "reason", None) in ("KEY_VALUES_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
+                raise TlsError(f"the key in {key} does not belong to the certificate in {certificate}") from None
+            raise TlsError(f"OpenSSL cannot load {certificate} with {key}: {error}") from None
+
+
+@dataclass(frozen=True, repr=False)
 class Contents:
     """The values in `Files`. A value is empty if its file has never been usable."""
 
     urls: tuple[str, ...] = ()
     authorities: frozenset[bytes] = frozenset()  # Each item is one certificate as PEM.
     token: str = ""
-    pair: tuple[bytes, ...] = ()  # the certificate and its key
+    pair: KeyPair | None = None
     problems: tuple[CredentialsError | TlsError, ...] = field(default=(), compare=False)
 
 
@@ -97,7 +118,7 @@ def _read_once(files: Files, last: Contents, was_rejected: bool) -> Contents:
             problems.append(type(error)(str(error)))  # The original's traceback refers to the file's content.
             return if_unusable
 
-    kept = replace(last, token="", pair=()) if was_rejected else last
+    kept = replace(last, token="", pair=None) if was_rejected else last
     either = files.key if files.key and not _is_missing(files.key) else files.certificate
     return Contents(
         value(files.endpoint, _read_urls, last.urls, last.urls),
@@ -176,7 +197,7 @@ def _split(certificates: bytes) -> frozenset[bytes]:
     return frozenset(b"-----BEGIN CERTIFICATE-----\n%s\n-----END CERTIFICATE-----\n" % body for body in bodies)
 
 
-def _read_pair(files: Files, last: tuple[bytes, ...]) -> tuple[bytes, ...]:
+def _read_pair(files: Files, last: KeyPair | None) -> KeyPair:
     assert files.certificate is not None
     assert files.key is not None
     certificate, key = files.certificate, files.key
@@ -187,12 +208,7 @@ def _read_pair(files: Files, last: tuple[bytes, ...]) -> tuple[bytes, ...]:
         if b"PRIVATE KEY-----" not in chain:
             raise TlsError(f"the certificate {certificate} has no key; add {key}, or remove the certificate")
         key = certificate
-    pair = chain, pem.private_key(pem.read(key), key)
-    try:
-        if pair != last:
-            load_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), *pair)
-    except OSError as error:
-        if getattr(error, "reason", None) in ("KEY_VALUES_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
-            raise TlsError(f"the key in {key} does not belong to the certificate in {certificate}") from None
-        raise TlsError(f"OpenSSL cannot load {certificate} with {key}: {error}") from None
+    pair = KeyPair((certificate, key), (chain, pem.private_key(pem.read(key), key)))
+    if pair != last:
+        pair.load_into(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
     return pair

@@ -26,7 +26,15 @@ from pathlib import Path
 import httpx
 
 from oarlock.base.credentials_directory import HOW_TO_SUPPLY, find_directory
-from oarlock.client.credential_files import Contents, Files, clean_token, files_in, read_authorities, read_contents
+from oarlock.client.credential_files import (
+    Contents,
+    Files,
+    KeyPair,
+    clean_token,
+    files_in,
+    read_authorities,
+    read_contents,
+)
 from oarlock.client.endpoints import DEFAULT_ENDPOINTS, parse_urls, without_credentials
 from oarlock.tls import (
     CA_VARIABLE,
@@ -35,7 +43,6 @@ from oarlock.tls import (
     TlsError,
     client_context,
     client_context_from_file,
-    load_pair,
 )
 
 log = logging.getLogger("oarlock.client")
@@ -142,8 +149,8 @@ class Credentials:
         if (given, found) != (last.given, last.found):
             try:
                 self.access = self._build(given, found)
-            except OSError as error:  # The process may have run out of file descriptors.
-                problems.append(f"the new certificate cannot be loaded: {error}")
+            except TlsError as error:  # The process may have run out of file descriptors.
+                problems.append(str(error))
         for problem in problems:
             if problem not in self._problems:
                 log.warning("The client keeps its previous credentials, because %s", problem)
@@ -253,8 +260,8 @@ def _authorization(url: httpx.URL, token: str) -> str:
     return token and f"Bearer {token}"
 
 
-def _context(authorities: frozenset[bytes], pair: tuple[bytes, ...]) -> ssl.SSLContext:
+def _context(authorities: frozenset[bytes], pair: KeyPair | None) -> ssl.SSLContext:
     context = client_context(b"".join(sorted(authorities))) if authorities else client_context_from_file(None)
     if pair:
-        load_pair(context, *pair)
+        pair.load_into(context)
     return context

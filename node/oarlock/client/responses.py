@@ -192,7 +192,7 @@ def is_wrong_address(error: Error) -> bool:
 
 def may_be_outdated(error: Error) -> bool:
     """Returns True if different credentials or endpoints might avoid the error."""
-    return error.code in ("unauthenticated", "unreachable") or is_wrong_address(error)
+    return error.code in ("unauthenticated", "certificate_required", "unreachable") or is_wrong_address(error)
 
 
 def unreachable(url: str, error: httpx.HTTPError) -> Error:
@@ -224,7 +224,7 @@ def _tls_error(error: BaseException | None) -> ssl.SSLError | None:
     return error
 
 
-def verification_error(error: httpx.HTTPError) -> ssl.SSLCertVerificationError | None:
+def verification_error(error: object) -> ssl.SSLCertVerificationError | None:
     """Returns the cause of a connection attempt that failed because the server's certificate was not accepted."""
     cause = _tls_error(error) if isinstance(error, httpx.ConnectError) else None
     return cause if isinstance(cause, ssl.SSLCertVerificationError) else None

@@ -309,8 +309,7 @@ class _Call:
         """
         _, url, started_at, urls = self.open.pop(id(reply.request))
         result, has_changed = reply.result, self._endpoints.changed_since(urls)
-        is_unverified = isinstance(result, httpx.HTTPError) and verification_error(result)
-        self._unverified = self._unverified + 1 if is_unverified else 0
+        self._unverified = self._unverified + 1 if verification_error(result) else 0
         if isinstance(result, httpx.HTTPError):
             error = unreachable(url, result)
         elif has_changed and not result.is_success and may_be_outdated(error_of(result)):

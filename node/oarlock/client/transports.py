@@ -54,6 +54,8 @@ class _Routing(Generic[H]):
         if response.status_code == 401:
             self._credentials.reload(was_rejected=True)
             response.extensions[ADVICE] = self._credentials.explain(route.identity_source)
+        elif response.status_code == 403:  # The member may now require a certificate.
+            self._credentials.reload()
         elif response.status_code >= 400 and "oarlock-member" not in response.headers:  # The port may now need TLS.
             self._credentials.reload()
             source = route.url_source or f"To supply the URL, the CA and a token, {HOW_TO_SUPPLY}"

@@ -31,11 +31,13 @@ from oarlock.client.responses import (
     is_wrong_address,
     may_be_outdated,
     unreachable,
+    verification_error,
 )
 from oarlock.client.retries import (
     FIRST_PAUSE_SECONDS,
     HEARTBEAT_SECONDS,
     LAST_PAUSE_SECONDS,
+    UNVERIFIED_ROUNDS,
     AttemptStep,
     PauseStep,
     Steps,
@@ -72,6 +74,7 @@ class StreamState(ABC, Generic[T]):
         self._errors: dict[str, Error] = {}  # the latest error of each endpoint since the last message
         self._failing_since: float | None = time.monotonic()
         self._reached_cluster = self._warned = False
+        self._unverified = 0  # the number of consecutive connections that failed to verify the server's certificate
 
     @abstractmethod
     def request(self) -> AttemptStep:
@@ -168,6 +171,7 @@ class StreamState(ABC, Generic[T]):
         if isinstance(cause, Reconnect):
             return
         timed_out = isinstance(cause, httpx.TimeoutException)
+        self._unverified = self._unverified + 1 if verification_error(cause) else 0
         if not isinstance(cause, Error):
             closed = httpx.RemoteProtocolError("the stream was closed")
             cause = unreachable(self._url, cause if isinstance(cause, httpx.HTTPError) else closed)
@@ -196,7 +200,10 @@ class StreamState(ABC, Generic[T]):
         if not self._reached_cluster:
             if tried_all and all(map(is_wrong_address, errors)):
                 raise error from None
-            if (overdue or not self._url) and (is_wrong_address(error) or not self._calls.endpoints.confirmed):
+            has_wrong_ca = tried_all and self._unverified >= UNVERIFIED_ROUNDS * len(errors)
+            if (overdue or has_wrong_ca or not self._url) and (
+                is_wrong_address(error) or not self._calls.endpoints.confirmed
+            ):
                 raise error from None
         if overdue and not self._warned:
             self._warned = True
