@@ -170,7 +170,7 @@ class Credentials:
                 Route(
                     context_for(authorities, given.pair or shared.pair),
                     _authorization(url, self._token or shared.token),
-                    self._url_source(found),
+                    self._url_source(text, found),
                     self._ca_source(found, is_own=_is_listed(text, found)),
                     self._identity_source(found, is_shared=shared is found),
                 )
@@ -192,11 +192,11 @@ class Credentials:
         foreign = given.authorities, Contents()
         return [(common, found), foreign] if common and url.startswith("https:") else [foreign]
 
-    def _url_source(self, found: Contents) -> str:
+    def _url_source(self, url: str, found: Contents) -> str:
+        if _is_listed(url, found):
+            return f"The URL is listed in {self._found_files.endpoint}"
         if self._urls is not None:
             return ""
-        if found.urls:
-            return f"The URL was read from {self._found_files.endpoint}"
         return f"This is the default URL; to reach a different cluster, give its URL, {HOW_TO_SUPPLY}"
 
     def _ca_source(self, found: Contents, *, is_own: bool) -> str:

@@ -25,6 +25,7 @@ from tests.support.waiting import async_wait_until
 from oarlock.cli.connections import connect
 from oarlock.client import AsyncClient, Cancellation, Client, Error
 
+TTL = 9
 RIGHTS = {"read": ["app/"], "write": ["app/"], "lock": ["app/"]}
 HOW_TO_SUPPLY = "mount the RaftUser's Secret at /var/run/secrets/oarlock, or set OARLOCK_CREDENTIALS"
 Progress = Callable[[], Awaitable[None]]
@@ -101,8 +102,10 @@ async def load(secret: MountedSecret) -> AsyncIterator[Progress]:
     assert (errors, watched) == ([], {"sync": expected, "async": expected})
 
 
-@pytest.mark.usefixtures("reload_seconds")
-async def test_token_rotation_disturbs_no_call_watch_lease_or_lock(tmp_path: Path) -> None:
+async def test_token_rotation_disturbs_no_call_watch_lease_or_lock(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("oarlock.client.credentials.RELOAD_SECONDS", 3600)  # Every client uses its token to the end.
     async with cluster(tmp_path, "a", "b", "c") as running:
         await admin(running, "POST", "access", enabled=True)
         urls = ",".join(member.client_url for member in running.members.values())
@@ -114,23 +117,27 @@ async def test_token_rotation_disturbs_no_call_watch_lease_or_lock(tmp_path: Pat
                 return acquired.token
 
         async with load(secret) as progress, AsyncClient(credentials=secret.path) as holder:
-            with Client(credentials=secret.path) as other, other.lease(3) as lease, other.election("app/e", "me", 3):
+            with (
+                Client(credentials=secret.path) as other,
+                other.lease(TTL) as lease,
+                other.election("app/e", "me", TTL),
+            ):
                 other.put("app/leased", "", lease=lease)
-                async with holder.lock("app/lock", ttl=3) as lock:
+                async with holder.lock("app/lock", ttl=TTL) as lock:
                     waiter = asyncio.create_task(wait_for_lock())
                     await async_wait_until(lambda: len(other.list("app/lock/")) == 2)
                     position = min(item.revision for item in other.list("app/lock/") if item.revision > lock.token)
-                    for number in (1, 2, 3):
+                    for number in (1, 2):
                         secret.update(token=await admin(running, "POST", "tokens", name=f"web-{number}", **RIGHTS))
                         await progress()
                         await admin(running, "DELETE", f"tokens/web-{number - 1}")
-                        await asyncio.sleep(1.2 * (number < 3))  # At last, the waiter gets the lock with an old token.
-                        if number == 2:
-                            await asyncio.sleep(1)  # Every lease has now outlived its TTL.
+                        if number == 1:  # After the second rotation, the waiter gets the lock with a revoked token.
+                            await asyncio.sleep(TTL / 2)  # Every lease is renewed in this time.
                 assert await waiter == position
                 assert other.get("app/leased")
                 assert other.leader("app/e") == "me"
         assert running.complaints() == []
+        assert [record.message for record in caplog.records if record.name == "oarlock.client"] == []
 
 
 async def test_live_query_and_waiting_command_survive_a_rotation_but_not_a_revocation(tmp_path: Path) -> None:
@@ -216,7 +223,7 @@ async def test_errors_name_the_file_or_the_remedy(tmp_path: Path) -> None:
             ({"token": "web.wrong"}, {}, f"The token was read from {secret.path}/token"),
             ({"token": None}, {}, f"There is no usable {secret.path}/token"),
             ({"ca_crt": member.clients.file}, {}, f"The CA was read from {secret.path}/ca.crt"),
-            ({"endpoint": plain}, {}, f"use https://.*The URL was read from {secret.path}/endpoint"),
+            ({"endpoint": plain}, {}, f"use https://.*The URL is listed in {secret.path}/endpoint"),
         ]
         for changes, given, message in cases:
             secret.update(**changes)
