@@ -110,8 +110,8 @@ def found(installed: Kubernetes) -> Iterator[Found]:
     """What it makes is removed after the test, volumes too."""
     made: list[RaftCluster] = []
 
-    def one(name: str, *, https: bool = False, **spec: object) -> RaftCluster:
-        cluster = RaftCluster(installed, name, https=https)
+    def one(name: str, **spec: object) -> RaftCluster:
+        cluster = RaftCluster(installed, name)
         made.append(cluster)
         installed.apply(manifest(name, **spec))
         cluster.wait_available(60)

@@ -52,7 +52,7 @@ def test_the_operator_imports_keys_history_and_leases(installed: Kubernetes, tmp
 
     assert cluster.get()["status"]["restore"]["reason"] == "Restored"
     for url in cluster.members().values():
-        with EtcdClient(url) as client:
+        with cluster.access().etcd(url) as client:
             assert _contents(client) == expected
 
 

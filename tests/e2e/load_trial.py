@@ -84,7 +84,7 @@ class Trial:
         self._count += 1
         disturbed = Disturbed(name + (f", operator killed during {kill}" if kill else ""))
         prefix = f"{self._scenario}/{self._count}/"
-        load = Load([self.cluster.service()], members=self.cluster.members(), prefix=prefix, trust=self.cluster.trust)
+        load = self.cluster.new_load(prefix)
         try:
             async with load.running(), self.cluster.tracked_by(load), load.disturb(disturbed.name):
                 started_at = time.monotonic()
@@ -158,7 +158,7 @@ class Trial:
                 )
 
     async def _check(self, disturbed: Disturbed, load: Load) -> None:
-        load.members = await asyncio.to_thread(self.cluster.members)  # one may have come back since the last look
+        await asyncio.to_thread(self.cluster.update_load, load)  # a member may have come back since the last look
         final = await load.final_reads()
         self._logs.keep()
         verdict = load.check_history(final, elected=await asyncio.to_thread(self.elected_by_logs))

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from tests.e2e.cluster import IMAGES, Kubernetes, until
 
+CREDENTIALS = "/var/run/secrets/oarlock"  # Clients read this directory without being told.
 RESTRICTED = {
     "allowPrivilegeEscalation": False,
     "readOnlyRootFilesystem": True,
@@ -13,13 +12,16 @@ RESTRICTED = {
 }
 
 
-def pod(name: str, namespace: str, *command: str, env: Sequence[dict] = ()) -> dict:
-    """A pod of the member's image that runs `command` once, allowed under Pod Security "restricted"."""
+def pod(name: str, namespace: str, *command: str, secret: str = "") -> dict:
+    """A pod of the member's image that runs `command` once, allowed under Pod Security "restricted".
+
+    `secret` names the Secret of a RaftUser or of the administrator, which is mounted as in an application's Pod.
+    """
     container = {
         "name": "main",
         "image": IMAGES["node"],
         "command": list(command),
-        "env": list(env),
+        "volumeMounts": [{"name": "oarlock", "mountPath": CREDENTIALS, "readOnly": True}] if secret else [],
         "securityContext": RESTRICTED,
     }
     spec = {
@@ -28,15 +30,16 @@ def pod(name: str, namespace: str, *command: str, env: Sequence[dict] = ()) -> d
         "enableServiceLinks": False,
         "securityContext": {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}},
         "containers": [container],
+        "volumes": [{"name": "oarlock", "secret": {"secretName": secret}}] if secret else [],
     }
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "namespace": namespace}, "spec": spec}
 
 
 def run_pod(
-    kube: Kubernetes, name: str, namespace: str, *command: str, seconds: float = 30, env: Sequence[dict] = ()
+    kube: Kubernetes, name: str, namespace: str, *command: str, seconds: float = 30, secret: str = ""
 ) -> str:
     """What the pod wrote; raises AssertionError with it if the command failed."""
-    kube.apply(pod(name, namespace, *command, env=env))
+    kube.apply(pod(name, namespace, *command, secret=secret))
 
     def phase() -> str | None:
         reached: str = kube.get("pod", name, "-n", namespace)["status"]["phase"]

@@ -8,21 +8,23 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import ssl
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
+from typing import Any
 
 import httpx
+from tests.e2e.access import Access, decode_secret, discover
 from tests.e2e.cluster import Kubernetes, Object, until
 from tests.e2e.existing import ExistingKubernetes
 from tests.e2e.logs import elected_by_wal
 from tests.support.load.generator import Load
-from tools.kube.network import host_port
 
-from oarlock.tls import client_context
+NO_TLS, NO_AUTH = {"mode": "Off"}, {"enabled": False}  # These values of `tls` and `auth` opt out of the defaults.
+CONNECT_SECONDS = 120.0
 
 
 @dataclass(frozen=True)
@@ -30,22 +32,28 @@ class RaftCluster:
     kube: Kubernetes
     name: str
     namespace: str = "default"
-    https: bool = False  # whether the tests' requests use TLS
-    _contexts: list[ssl.SSLContext] = field(default_factory=list, init=False, repr=False, compare=False)
 
-    @property
-    def scheme(self) -> str:
-        return "https" if self.https else "http"
+    def access(self) -> Access:
+        """Returns the current scheme, CA and administrator token. Raises RuntimeError if there is no Service."""
+        return discover(self.kube, self.name, self.namespace)
 
-    def trust(self) -> tuple[ssl.SSLContext, str]:
-        """Returns a context with the CAs that were last read from the cluster's ConfigMap, and the Service's name."""
-        if not self._contexts:
-            self.read_authorities()
-        return self._contexts[0], f"{self.name}.{self.namespace}.svc"
+    def request(self, method: str, path: str, **options: Any) -> httpx.Response:
+        """Sends a request through the Service as the administrator.
 
-    def read_authorities(self) -> None:
-        published = self.kube.get("configmap", f"{self.name}-ca", "-n", self.namespace)["data"]["ca.crt"]
-        self._contexts[:] = [client_context(published.encode())]
+        Only the connection is retried, because a Service starts to route shortly after its cluster is available.
+        """
+        deadline = time.monotonic() + CONNECT_SECONDS
+        while True:
+            try:
+                return self.access().request(method, path, **options)
+            except (httpx.ConnectError, httpx.ConnectTimeout):
+                if time.monotonic() > deadline:
+                    raise
+                time.sleep(0.5)
+
+    def secret(self, name: str) -> dict[str, str]:
+        """Returns the data of a Secret in the cluster's namespace, which is empty if the Secret does not exist."""
+        return decode_secret(self.kube.find("secret", name, "-n", self.namespace))
 
     def get(self) -> Object:
         return self.kube.get("raftcluster", self.name, "-n", self.namespace)
@@ -73,6 +81,27 @@ class RaftCluster:
         until("Available", lambda: self.condition("Available")[0] == "True", seconds, 0.25)
         return time.monotonic() - started_at
 
+    def wait_for_reason(self, kind: str, reason: str, seconds: float) -> None:
+        try:
+            until(f"{kind} is {reason}", lambda: self.condition(kind)[1].startswith(f"{reason}: "), seconds)
+        except TimeoutError:
+            raise AssertionError(f"{kind} of {self.name} is {self.condition(kind)}, not {reason}") from None
+
+    def measure_startup(self) -> tuple[float, float]:
+        """Returns the seconds from the creation until all Pods were Ready, and until the cluster was Available.
+
+        Call it after `wait_members`, before any disturbance. It uses Kubernetes' timestamps, which have whole seconds.
+        """
+        found = self.get()
+        created = datetime.fromisoformat(found["metadata"]["creationTimestamp"])
+
+        def seconds_until(thing: Object, kind: str) -> float:
+            (condition,) = (one for one in thing["status"]["conditions"] if one["type"] == kind)
+            assert condition["status"] == "True", condition
+            return (datetime.fromisoformat(condition["lastTransitionTime"]) - created).total_seconds()
+
+        return max(seconds_until(pod, "Ready") for pod in self.pods()), seconds_until(found, "Available")
+
     def wait_members(self, count: int, seconds: float) -> None:
         """Until the committed configuration has `count` voters, their pods are Ready, and no other pod is left.
 
@@ -99,7 +128,7 @@ class RaftCluster:
         self.kube.kubectl("scale", f"raftcluster/{self.name}", "-n", self.namespace, f"--replicas={replicas}")
 
     def change(self, **spec: object) -> None:
-        """A merge patch of its spec; None takes a field away."""
+        """A merge patch of its spec; None takes a field away, but omitting a security setting does not disable it."""
         patch = json.dumps({"spec": spec})
         self.kube.kubectl("patch", "raftcluster", self.name, "-n", self.namespace, "--type=merge", "-p", patch)
 
@@ -117,23 +146,13 @@ class RaftCluster:
 
     def members(self) -> dict[str, str]:
         """Client URL of each pod that is Ready, by the pod's name."""
-        return {name: f"{self.scheme}://{host_port(address, 2379)}" for name, address in self.ready_pods().items()}
-
-    def service(self) -> str:
-        """Client URL by the Service's cluster address."""
-        address = self.kube.get("service", self.name, "-n", self.namespace)["spec"]["clusterIP"]
-        return f"{self.scheme}://{host_port(address, 2379)}"
+        access = self.access()
+        return {name: access.url(address) for name, address in self.ready_pods().items()}
 
     def admin(self, pod: str, method: str, path: str, body: Object | None = None) -> Object:
         """An admin call to one member, with the cluster's token; raises httpx.HTTPStatusError."""
-        template = "{{.data.token | base64decode}}"
-        where = ("-n", self.namespace, "-o", f"go-template={template}")
-        token = self.kube.kubectl("get", "secret", f"{self.name}-admin", *where).strip()
-        url = f"{self.scheme}://{host_port(self.ready_pods()[pod], 2380)}{path}"
-        headers = {"Authorization": f"Bearer {token}"}
-        context, host = self.trust() if self.https else (True, "")
-        with httpx.Client(verify=context, timeout=20, trust_env=False) as client:
-            response = client.request(method, url, json=body, headers=headers, extensions={"sni_hostname": host})
+        access = self.access().with_token(self.secret(f"{self.name}-admin")["token"].strip())
+        response = access.request(method, f"{access.url(self.ready_pods()[pod], 2380)}{path}", 20, json=body)
         status: Object = response.raise_for_status().json()
         return status
 
@@ -174,18 +193,25 @@ class RaftCluster:
                 for wal in logs:
                     yield from elected_by_wal(wal)
 
+    def new_load(self, prefix: str = "load/") -> Load:
+        """Returns a load that writes through the Service and reads through each member, as the administrator."""
+        access = self.access()
+        return Load([access.service], members=self.members(), prefix=prefix, credentials=access.credentials())
+
+    def update_load(self, load: Load) -> None:
+        """Gives the load the current credentials, and the addresses of the Service and of the Pods that are Ready."""
+        access = self.access()
+        load.credentials, load.endpoints = access.credentials(), [access.service]
+        load.members = {name: access.url(address) for name, address in self.ready_pods().items()} or load.members
+
     @contextlib.asynccontextmanager
     async def tracked_by(self, load: Load) -> AsyncIterator[None]:
-        """Keep the addresses of the load's readers those of the pods that are Ready, and its writers' the Service's."""
+        """Calls `update_load` every second."""
 
         async def follow() -> None:
             while True:
-                members = await asyncio.to_thread(self.members)
                 with contextlib.suppress(RuntimeError):  # there is no Service while there is no cluster
-                    load.endpoints = [await asyncio.to_thread(self.service)]
-                load.members = members or load.members
-                if self.https:
-                    await asyncio.to_thread(self.read_authorities)
+                    await asyncio.to_thread(self.update_load, load)
                 await asyncio.sleep(1.0)
 
         following = asyncio.create_task(follow())

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import tempfile
 from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
 
 from tests.e2e.cluster import Kubernetes
 from tests.e2e.raftcluster import RaftCluster
@@ -27,16 +30,25 @@ def with_cluster_dns(kube: Kubernetes) -> tuple[str, ...]:
 
 @contextlib.asynccontextmanager
 async def undisturbed_clients(
-    cluster: RaftCluster, prefix: str, *, hosts: Sequence[str] = (), sync_seconds: int = 0
+    cluster: RaftCluster, prefix: str, *, hosts: Sequence[str] = (), sync_seconds: int = 0, clients: Sequence[str] = workloads.CLIENTS, user: str = ""
 ) -> AsyncIterator[workloads.Workloads]:
     """Fails if a client sees a failed call, an ended watch or a lost lock during the block.
 
-    The clients connect to `hosts` in the cluster's namespace, or by default to the Service.
+    The clients connect to `hosts` in the cluster's namespace, or by default to the Service. They have the token of the
+    RaftUser `user`, or by default the administrator's token, if the cluster has one.
     """
-    wrapper = with_cluster_dns(cluster.kube)
-    endpoints = [f"http://{host}.{cluster.namespace}.svc.cluster.local:2379" for host in hosts or [cluster.name]]
-    settings = workloads.Settings(
-        endpoints, f"clients/{prefix}", pause_seconds=PAUSE_SECONDS, sync_seconds=sync_seconds
-    )
-    async with workloads.undisturbed(settings, wrapper=wrapper) as clients:
-        yield clients
+    access, wrapper = await asyncio.to_thread(cluster.access), with_cluster_dns(cluster.kube)
+    token = cluster.secret(user)["token"] if user else access.token
+    endpoints = [access.url(f"{host}.{cluster.namespace}.svc.cluster.local") for host in hosts or [cluster.name]]
+    with tempfile.TemporaryDirectory() as directory:
+        settings = workloads.Settings(
+            endpoints,
+            f"clients/{prefix}",
+            username=cluster.secret(user)["username"] if user else "admin",
+            token=token,
+            ca_file=access.write_ca(Path(directory)),
+            pause_seconds=PAUSE_SECONDS,
+            sync_seconds=sync_seconds,
+        )
+        async with workloads.undisturbed(settings, clients, wrapper) as running:
+            yield running

@@ -31,8 +31,9 @@ def test_service_carries_both_protocols_for_clients_with_a_certificate(
     data = {"ca.crt": clients.file.read_text()}
     installed.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data})
     tls = {"clientCA": {"configMapName": metadata["name"]}}
-    cluster = found(NAME, https=True, replicas=1, keepRevisions="all", tls=tls)
-    url, authorities = cluster.service(), installed.get("configmap", f"{NAME}-ca", "-n", "default")["data"]["ca.crt"]
+    cluster = found(NAME, replicas=1, keepRevisions="all", tls=tls)
+    access = cluster.access()
+    url, authorities = access.service, access.authorities
 
     context = ssl.create_default_context(cadata=authorities)
     context.load_cert_chain(web.certificate, web.key)

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 import httpx
 import pytest
+from tests.e2e.access import Access
 from tests.e2e.cluster import Kubernetes
 from tests.e2e.partitions import cut_off
 from tests.e2e.prometheus import Prometheus, scraping
@@ -63,8 +64,13 @@ def prometheus(
         yield running
 
 
-def write(address: str, key: str, seconds: float = 5.0) -> httpx.Response:
-    return httpx.put(f"http://{address}:2379/v1/kv/{key}", content=b"x" * 256, timeout=seconds, trust_env=False)
+@pytest.fixture(scope="module")
+def access(three: RaftCluster, addresses: dict[str, str]) -> Access:
+    return three.access()
+
+
+def write(access: Access, address: str, key: str, seconds: float = 5.0) -> httpx.Response:
+    return access.request("PUT", f"{access.url(address)}/v1/kv/{key}", seconds, content=b"x" * 256)
 
 
 def leader_of(prometheus: Prometheus) -> str:
@@ -72,8 +78,8 @@ def leader_of(prometheus: Prometheus) -> str:
     return next(iter(samples))
 
 
-def test_prometheus_scrapes_every_member_and_operator_metric(prometheus: Prometheus, addresses: dict[str, str]) -> None:
-    write(addresses["three-0"], "metrics/first").raise_for_status()
+def test_prometheus_scrapes_every_member_and_operator_metric(prometheus: Prometheus, addresses: dict[str, str], access: Access) -> None:
+    write(access, addresses["three-0"], "metrics/first").raise_for_status()
     prometheus.until("sum by (member) (oarlock_http_requests_total)", lambda samples: bool(samples.get("three-0")))
     assert OF_A_MEMBER - prometheus.names("members") == set()
     assert OF_THE_OPERATOR - prometheus.names("operator") == set()
@@ -82,7 +88,7 @@ def test_prometheus_scrapes_every_member_and_operator_metric(prometheus: Prometh
     assert set(prometheus.ask("sum by (member) (oarlock_raft_role)").values()) == {1.0}
 
 
-def test_writes_advance_the_index_and_latency_metrics(prometheus: Prometheus, addresses: dict[str, str]) -> None:
+def test_writes_advance_the_index_and_latency_metrics(prometheus: Prometheus, addresses: dict[str, str], access: Access) -> None:
     moving = (
         "oarlock_raft_commit_index", "oarlock_raft_applied_index", "oarlock_raft_last_index",
         "oarlock_wal_fsync_seconds_count",
@@ -92,7 +98,7 @@ def test_writes_advance_the_index_and_latency_metrics(prometheus: Prometheus, ad
     successes = 'oarlock_http_requests_total{code=~"20.",route=~".*kv.*"}'
     requests = prometheus.total(successes)
     for n in range(20):
-        write(addresses[f"three-{n % 3}"], f"metrics/{n}").raise_for_status()
+        write(access, addresses[f"three-{n % 3}"], f"metrics/{n}").raise_for_status()
     for name, values in before.items():
         prometheus.until(name, lambda samples, values=values: all(samples[m] > values[m] for m in values))
     prometheus.until(f"sum({successes})", lambda samples: samples.get("", 0) >= requests + 20, by="")
@@ -103,7 +109,7 @@ def test_writes_advance_the_index_and_latency_metrics(prometheus: Prometheus, ad
 
 
 def test_contact_age_and_lag_metrics_grow_for_an_isolated_follower(
-    kube: Kubernetes, prometheus: Prometheus, addresses: dict[str, str]
+    kube: Kubernetes, prometheus: Prometheus, addresses: dict[str, str], access: Access
 ) -> None:
     leader = leader_of(prometheus)
     follower = next(name for name in sorted(addresses) if name != leader)
@@ -112,7 +118,7 @@ def test_contact_age_and_lag_metrics_grow_for_an_isolated_follower(
     assert prometheus.ask(age)[follower] < 2
     with cut_off(kube, follower):
         for n in range(20):
-            write(addresses[leader], f"metrics/{n}").raise_for_status()
+            write(access, addresses[leader], f"metrics/{n}").raise_for_status()
         prometheus.until(age, lambda samples: samples[follower] > 3)
         prometheus.until(lag, lambda samples: samples[leader] >= 20)
     prometheus.until(age, lambda samples: samples[follower] < 2)
@@ -120,7 +126,7 @@ def test_contact_age_and_lag_metrics_grow_for_an_isolated_follower(
 
 
 def test_a_leader_without_quorum_lags_and_another_is_elected(
-    kube: Kubernetes, prometheus: Prometheus, addresses: dict[str, str]
+    kube: Kubernetes, prometheus: Prometheus, addresses: dict[str, str], access: Access
 ) -> None:
     leader = leader_of(prometheus)
     others = [name for name in addresses if name != leader]
@@ -131,7 +137,7 @@ def test_a_leader_without_quorum_lags_and_another_is_elected(
     )  # fmt: skip
     before = {name: prometheus.total(name) for name in counters}
     with cut_off(kube, leader):
-        stuck = [threading.Thread(target=attempt, args=(addresses[leader], f"metrics/{n}")) for n in range(4)]
+        stuck = [threading.Thread(target=attempt, args=(access, addresses[leader], f"metrics/{n}")) for n in range(4)]
         for thread in stuck:
             thread.start()
         prometheus.until(f'oarlock_raft_commit_lag_entries{{member="{leader}"}}', lambda samples: samples[leader] > 0)
@@ -144,10 +150,10 @@ def test_a_leader_without_quorum_lags_and_another_is_elected(
     prometheus.until("oarlock_raft_term", lambda samples: len(set(samples.values())) == 1)
 
 
-def attempt(address: str, key: str) -> None:
+def attempt(access: Access, address: str, key: str) -> None:
     """A write that nobody can commit: how it ends is no matter here."""
     with contextlib.suppress(httpx.TransportError):
-        write(address, key, seconds=8)
+        write(access, address, key, seconds=8)
 
 
 def test_snapshot_updates_the_snapshot_metrics(three: RaftCluster, prometheus: Prometheus) -> None:

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import httpx
 import pytest
+from tests.e2e.anonymous_client import check_closed
 from tests.e2e.cluster import until
 from tests.e2e.existing import ExistingKubernetes, FetchedLogs
 from tests.e2e.logs import LogKeeper, elected_by_logs
@@ -31,17 +32,22 @@ def test_a_sample_of_three_is_available_within_a_minute(three: RaftCluster) -> N
 
 
 def test_a_write_through_the_service_is_read_from_each_member(three: RaftCluster) -> None:
-    """From pods, by the names that DNS gives."""
-    kube, namespace = three.kube, three.namespace
-    service = f"http://three.{namespace}.svc:2379"
-    run_pod(kube, "writer", namespace, "oarlock", "put", "greeting", "hello", "--endpoint", service)
+    """From Pods that mount the administrator's Secret, by the names that DNS gives."""
+    kube, namespace, secret = three.kube, three.namespace, "three-client-admin"
+    run_pod(kube, "writer", namespace, "oarlock", "put", "greeting", "hello", secret=secret)
 
     def read(n: int) -> str:
-        member = f"http://three-{n}.three-peers.{namespace}.svc:2379"
-        return run_pod(kube, f"reader-{n}", namespace, "oarlock", "get", "greeting", "--endpoint", member).strip()
+        command = "oarlock", "get", "greeting", "--endpoint", f"https://three-{n}.three-peers.{namespace}.svc:2379"
+        return run_pod(kube, f"reader-{n}", namespace, *command, secret=secret).strip()
 
     with ThreadPoolExecutor() as pool:
         assert list(pool.map(read, range(3))) == ["hello"] * 3
+
+
+def test_the_sample_requires_tls_and_a_token(three: RaftCluster) -> None:
+    check_routes(three)
+    check_closed(three)
+    assert three.kube.kubectl("exec", "-n", three.namespace, "three-0", "--", "oarlock", "get", "greeting").strip() == "hello"
 
 
 @pytest.mark.timeout(900)
@@ -51,7 +57,7 @@ async def test_scaling_and_loss_of_pods_and_a_node_under_load_lose_no_writes(
     """3 to 5 to 3, each pod deleted once, a node powered off and on, all under a steady load."""
     three.wait_members(3, 60)
     check_routes(three)
-    load = Load([three.service()], members=three.members())
+    load = three.new_load()
     async with load.running(), three.tracked_by(load):
         for replicas in (5, 3):
             async with load.disturb(f"kubectl scale --replicas={replicas}"):
@@ -68,7 +74,7 @@ async def test_scaling_and_loss_of_pods_and_a_node_under_load_lose_no_writes(
         await load.steady()
 
     await asyncio.to_thread(three.wait_members, 3, 60)
-    load.members = await asyncio.to_thread(three.members)  # the last of them may have come back just now
+    await asyncio.to_thread(three.update_load, load)  # the last member may have come back just now
     final = await load.final_reads()
     assert len(final) == 3
     by_wal = set(await asyncio.to_thread(lambda: list(three.elected_by_wals())))
@@ -84,11 +90,11 @@ async def test_scaling_and_loss_of_pods_and_a_node_under_load_lose_no_writes(
 
 def check_routes(three: RaftCluster) -> None:
     """Fails before any write is sent, unless the addresses of the Service and the Pods lead to this cluster."""
-    expected = three.get()["status"]["clusterID"]
+    expected, access = three.get()["status"]["clusterID"], three.access()
     advice = "This host needs routes to the Pod and Service networks. See tests/README.md."
-    for url in (three.service(), *three.members().values()):
+    for url in (access.service, *three.members().values()):
         try:
-            found = httpx.get(f"{url}/v1/status", trust_env=False, timeout=10).json()["cluster_id"]
+            found = access.request("GET", f"{url}/v1/status", 10).json()["cluster_id"]
         except (httpx.HTTPError, ValueError, KeyError) as error:
             pytest.fail(f"No member responds at {url}: {error!r}. {advice}")
         assert found == expected, f"{url} belongs to another cluster. {advice}"

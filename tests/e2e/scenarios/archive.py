@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -34,21 +33,7 @@ def shell(installed: Kubernetes, tmp_path: Path) -> Iterator[Shell]:
 
 
 def request(cluster: RaftCluster, method: str, path: str, **options: Any) -> httpx.Response:
-    """Sends a request once the Service has an endpoint, and the administrator's token, if any, has been issued."""
-
-    def attempt() -> httpx.Response | None:
-        secret = cluster.kube.find("secret", f"{cluster.name}-client-admin", "-n", cluster.namespace)
-        headers = {"Authorization": f"Bearer {base64.b64decode(secret['data']['token']).decode()}"} if secret else {}
-        url = f"{cluster.service()}/v1/{path}"
-        try:
-            response = httpx.request(method, url, headers=headers, timeout=60, trust_env=False, **options)
-        except (httpx.ConnectError, httpx.ConnectTimeout):
-            return None
-        return None if response.status_code == 401 else response
-
-    response = until("the cluster responds", attempt, SECONDS)
-    assert response is not None
-    return response.raise_for_status()
+    return cluster.request(method, f"/v1/{path}", timeout=60, **options).raise_for_status()
 
 
 def put(cluster: RaftCluster, value: str) -> int:
@@ -115,6 +100,7 @@ def check_copy_leaves_the_archive_alone(original: RaftCluster, bucket: Path) -> 
     assert any(path.name == "owner.txt" for path in before)
     kube.apply(manifest("db", COPY, **original.get()["spec"] | {"hibernated": False}))
     wait_for_reason(copy, "NotOwner")
+    copy.wait_available(SECONDS)
     put(copy, "written by the copy")
     copy.change(archive=None)
     until("the archiver is removed", lambda: not archivers(copy) and "archive" not in copy.get()["status"], SECONDS, 2)
@@ -132,7 +118,7 @@ def test_encrypted_archive_serves_undo_and_restores(installed: Kubernetes, shell
         s3.request("PUT", "/backups")
         credentials = s3.user("writer", "backups", "s3:ListBucket", "s3:GetObject", "s3:PutObject", "s3:DeleteObject")
         create_namespace(kube, PROD, credentials)
-        db = start(kube, PROD, tls={"mode": "Permissive"}, auth={})
+        db = start(kube, PROD)
         member = db.pods()[0]["metadata"]["uid"]
         bucket = {"bucket": "backups", "prefix": "archive/db", "endpoint": s3.url, "credentialsSecretName": "s3"}
         db.change(archive={"destination": {"s3": bucket}, "encryptTo": [str(identity.to_public())]})
@@ -169,7 +155,7 @@ def test_encrypted_archive_serves_undo_and_restores(installed: Kubernetes, shell
         create_namespace(kube, PROD, credentials)
         shell.check(store_key)
         shell.check(f"{restore} --archive s3://backups/archive/db --endpoint {s3.url} --credentials s3 --latest")
-        assert (get(db), db.get()["spec"]["tls"]["mode"]) == ("after the restore", "Permissive")
+        assert (get(db), db.get()["spec"]["tls"]["mode"]) == ("after the restore", "Required")
         assert put(db, "again") > last_revision
         wait_for_reason(db, "UpToDate")
 

@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Iterator
 
-import httpx
 import pytest
+from tests.e2e.access import decode_secret
 from tests.e2e.cluster import Kubernetes, Object, until
 from tests.e2e.pod_support import run_pod
-from tests.e2e.raftcluster import Found, RaftCluster
+from tests.e2e.raftcluster import NO_AUTH, Found, RaftCluster
 
 TEAM = "team"
-ENVIRONMENT = [
-    {"name": name, "valueFrom": {"secretKeyRef": {"name": "web", "key": key}}}
-    for name, key in (("OARLOCK_ENDPOINTS", "endpoint"), ("OARLOCK_CLIENT_TOKEN", "token"))
-]
 
 
 @pytest.fixture
@@ -33,23 +28,21 @@ def raftuser(cluster: RaftCluster, **rights: list[str]) -> Object:
 
 def token(kube: Kubernetes, name: str, namespace: str) -> str:
     """In a Secret for clients; empty while there is none."""
-    found = kube.find("secret", name, "-n", namespace) or {"data": {"token": ""}}
-    return base64.b64decode(found["data"]["token"]).decode()
+    return decode_secret(kube.find("secret", name, "-n", namespace)).get("token", "")
 
 
 def status(cluster: RaftCluster, key: str, secret: str = "") -> int:
     """Of a write through the Service."""
-    headers = {"Authorization": f"Bearer {secret}"} if secret else {}
-    return httpx.put(f"{cluster.service()}/v1/kv/{key}", content=b"1", headers=headers, trust_env=False).status_code
+    return cluster.access().with_token(secret).request("PUT", f"/v1/kv/{key}", content=b"1").status_code
 
 
 @pytest.mark.timeout(600)
 def test_raftuser_grants_access_until_it_is_removed(found: Found, team: Kubernetes) -> None:
-    cluster, ready = found("rights"), ("wait", "raftuser/web", "-n", TEAM, "--for=condition=Ready", "--timeout=60s")
+    cluster = found("rights", auth=NO_AUTH)
+    ready = ("wait", "raftuser/web", "-n", TEAM, "--for=condition=Ready", "--timeout=60s")
     pods = {pod["metadata"]["uid"] for pod in cluster.pods()}
-    assert status(cluster, "app/before") == 201
+    assert cluster.request("PUT", "/v1/kv/app/before").status_code == 201
 
-    cluster.change(auth={"enabled": False})
     team.apply(raftuser(cluster, write=["app/"]))
     refused = ("wait", "raftuser/web", "-n", TEAM, "--for=jsonpath={.status.conditions[0].reason}=NotAccepted")
     team.kubectl(*refused, "--timeout=60s")
@@ -59,9 +52,9 @@ def test_raftuser_grants_access_until_it_is_removed(found: Found, team: Kubernet
 
     cluster.change(auth={"enabled": True})
     until("strangers are refused", lambda: status(cluster, "app/a") == 401, 60)
-    run_pod(team, "writer", TEAM, "oarlock", "put", "app/a", "1", env=ENVIRONMENT)
+    run_pod(team, "writer", TEAM, "oarlock", "put", "app/a", "1", secret="web")
     with pytest.raises(AssertionError, match="may not write"):
-        run_pod(team, "intruder", TEAM, "oarlock", "put", "other", "1", env=ENVIRONMENT)
+        run_pod(team, "intruder", TEAM, "oarlock", "put", "other", "1", secret="web")
     assert status(cluster, "other", token(team, "rights-client-admin", cluster.namespace)) == 201
 
     first = token(team, "web", TEAM)

@@ -91,7 +91,7 @@ async def test_backups_under_load_survive_operator_crashes_and_can_be_restored(
 
 
 def ask(method: str, cluster: RaftCluster, content: bytes = b"") -> httpx.Response:
-    return httpx.request(method, f"{cluster.service()}/v1/kv/kept", content=content, trust_env=False)
+    return cluster.request(method, "/v1/kv/kept", content=content)
 
 
 def succeeded(backup: Object) -> bool:

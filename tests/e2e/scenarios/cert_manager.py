@@ -43,13 +43,12 @@ def issued(kube: Kubernetes, secret: str) -> str:
 
 def served(cluster: RaftCluster) -> set[str]:
     """Returns the ids of the certificates that the members present on new, verified connections."""
-    found = set()
-    cluster.read_authorities()
+    found, access = set(), cluster.access()
+    assert access.context is not None
     for address in cluster.ready_pods().values():
-        context, host = cluster.trust()
         with (
             socket.create_connection((address, 2379), 10) as plain,
-            context.wrap_socket(plain, server_hostname=host) as secure,
+            access.context.wrap_socket(plain, server_hostname=access.host) as secure,
         ):
             found.add(certificate_id(secure.getpeercert(binary_form=True) or b""))
     return found
@@ -97,7 +96,7 @@ async def test_certificate_from_a_ca_issuer_is_renewed_without_restarts(
     manifests = documented("signed")
     spec = manifests.pop("RaftCluster/signed")["spec"]
     kube.apply(*manifests.values())
-    cluster = found("signed", https=True, **spec)
+    cluster = found("signed", **spec)
     async with trial(cluster, logs, cluster.name) as tried:
         pods = restarts(cluster)
         async with tried.disturbance("cert-manager renews the certificate", lambda: in_use(cluster)):
@@ -125,7 +124,7 @@ async def test_self_signed_certificate_is_renewed_without_restarts(
     certificate = manifests["Certificate/alone-tls"]
     certificate["spec"]["issuerRef"]["name"] = "self-signed"
     kube.apply(manifests["Issuer/self-signed"], certificate)
-    cluster = found("alone", https=True, **manifests["RaftCluster/alone"]["spec"])
+    cluster = found("alone", **manifests["RaftCluster/alone"]["spec"])
     async with trial(cluster, logs, cluster.name) as tried:
         pods = restarts(cluster)
         async with tried.disturbance("cert-manager renews a self-signed certificate", lambda: in_use(cluster)):

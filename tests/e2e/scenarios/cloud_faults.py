@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 
 import pytest
+from tests.e2e.anonymous_client import check_closed
 from tests.e2e.cluster import Kubernetes, Object, until
 from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
@@ -14,8 +14,7 @@ from tests.e2e.raftcluster import Found, RaftCluster, manifest
 
 def tokens(cluster: RaftCluster) -> dict[str, str]:
     """What is in its admin Secret; empty while there is none."""
-    live = cluster.kube.find("secret", f"{cluster.name}-admin", "-n", cluster.namespace) or {}
-    return {key: base64.b64decode(value).decode() for key, value in live.get("data", {}).items()}
+    return cluster.secret(f"{cluster.name}-admin")
 
 
 def wait_for_condition(cluster: RaftCluster, kind: str, reason: str, *words: str, seconds: float = 90) -> None:
@@ -95,6 +94,7 @@ def test_cluster_deleted_before_bootstrap_can_be_created_again(installed: Kubern
     try:
         cluster.wait_available(120)
         cluster.wait_members(3, 60)
+        check_closed(cluster)
     finally:
         cluster.remove()
 

@@ -12,13 +12,12 @@ import pytest
 from tests.e2e.cluster import IMAGES, Kubernetes, until
 from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
-from tests.e2e.raftcluster import RaftCluster, manifest
+from tests.e2e.raftcluster import NO_AUTH, RaftCluster, manifest
 from tests.e2e.scenarios.downgrades import load
 from tests.e2e.shell import Shell
 from tests.e2e.velero_imitation import DATA, EVERYTHING, back_up, restore
 from tests.support.releases import V0_2_0
 
-TLS = {"mode": "Permissive"}  # The members use TLS among themselves, and the load may use plain HTTP.
 KEYS = 20
 
 
@@ -32,7 +31,7 @@ def namespace(installed: Kubernetes, request: pytest.FixtureRequest) -> Iterator
 
 def with_keys(kube: Kubernetes, namespace: str, **spec: object) -> RaftCluster:
     cluster = RaftCluster(kube, "db", namespace)
-    kube.apply(manifest("db", namespace, tls=TLS, **spec))
+    kube.apply(manifest("db", namespace, **spec))
     cluster.wait_available(90)
     cluster.wait_members(3, 60)
     until("the Service has endpoints", lambda: put(cluster, "kept/0"), 30)
@@ -43,7 +42,7 @@ def with_keys(kube: Kubernetes, namespace: str, **spec: object) -> RaftCluster:
 def put(cluster: RaftCluster, key: str) -> int:
     """Returns the revision, or 0 if the write was not acknowledged."""
     try:
-        response = httpx.put(f"{cluster.service()}/v1/kv/{key}", content=b"1", trust_env=False)
+        response = cluster.access().request("PUT", f"/v1/kv/{key}", 5, content=b"1")
     except httpx.TransportError:
         return 0
     return int(response.json()["revision"]) if response.is_success else 0
@@ -51,7 +50,7 @@ def put(cluster: RaftCluster, key: str) -> int:
 
 def count(cluster: RaftCluster, prefix: str) -> int:
     query = {"prefix": prefix, "count_only": "true"}
-    return int(httpx.get(f"{cluster.service()}/v1/kv", params=query, trust_env=False).json()["count"])
+    return int(cluster.request("GET", "/v1/kv", params=query).json()["count"])
 
 
 def credentials(cluster: RaftCluster) -> tuple[str, str]:
@@ -72,9 +71,10 @@ async def test_a_copy_under_load_leaves_the_original_intact(
 ) -> None:
     """`old-original`: only the copy gets today's image. In the other case, the Pods are copied too."""
     kube, shell = installed, Shell(installed, tmp_path)
-    spec = {}
+    spec: dict[str, object] = {}
     if case != "today":
         spec["image"] = f"oarlock/node:{await asyncio.to_thread(load, kube, V0_2_0, tmp_path / 'old', 'node')}"
+        spec["auth"] = NO_AUTH  # That release cannot start a cluster with authentication.
     prod = await asyncio.to_thread(with_keys, kube, namespace, **spec)
     copy = RaftCluster(kube, "db", f"{namespace}-copy")
     before = prod.get()["status"]
@@ -132,6 +132,6 @@ async def test_a_deleted_namespace_is_restored(
     cluster.wait_members(4, 120)
 
     kube.kubectl("delete", "raftcluster", "db", "-n", namespace, "--cascade=foreground", "--timeout=90s")
-    kube.apply(manifest("db", namespace, tls=TLS, replicas=4))
+    kube.apply(manifest("db", namespace, replicas=4))
     cluster.wait_members(4, 150)
     assert credentials(cluster)[1] == before[1], "the CA lives as long as the volumes"

@@ -15,14 +15,12 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
-import httpx
 import pytest
 from tests.e2e.cluster import Kubernetes, Object, until
 from tests.e2e.partitions import cut_off, isolate
 from tests.e2e.prometheus import Prometheus, serving
 from tests.e2e.raftcluster import Found, RaftCluster
 from tests.support import grafana
-from tests.support.etcd_client import EtcdClient
 
 SCRAPE_SECONDS = 3
 PORTS = {"oarlock": 2381, "oarlock-operator": 8080}
@@ -63,7 +61,7 @@ def scraping_pods(kube: Kubernetes, directory: pathlib.Path) -> Iterator[Prometh
 
 class History:
     def __init__(self, cluster: RaftCluster, prometheus: Prometheus) -> None:
-        self.cluster, self.prometheus = cluster, prometheus
+        self.cluster, self.prometheus, self.access = cluster, prometheus, cluster.access()
         self.errors: dict[str, float] = {"HTTP": 0, "gRPC": 0}
         prometheus.until("count(oarlock_raft_leader_term) == 3", bool, 60)
         self.variables = grafana.chosen(prometheus, cluster.namespace, cluster.name)
@@ -114,7 +112,7 @@ class History:
 
     def fail_writes(self, url: str, *, http: int, calls: int) -> None:
         """Sends concurrent writes to a member that cannot commit them."""
-        with EtcdClient(url) as client, httpx.Client(trust_env=False, timeout=60) as web, ThreadPoolExecutor() as pool:
+        with self.access.etcd(url) as client, self.access.http(60) as web, ThreadPoolExecutor() as pool:
             puts = [pool.submit(web.put, f"{url}/v1/kv/{n}", content=b"1") for n in range(http)]
             started = [client.start("Put", key=b"a", value=b"1") for _ in range(calls)]
             assert {call.code() for call in started} == {grpc.StatusCode.UNAVAILABLE}

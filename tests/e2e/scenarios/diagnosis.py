@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-import httpx
 import pytest
 from tests.e2e.cluster import IMAGES, until
 from tests.e2e.prometheus import Prometheus, scraping
@@ -56,7 +55,7 @@ class Administrator:
         return set(self.prometheus.ask(" or ".join(series), by="alertname"))
 
     def request(self, method: str, key: str) -> int:
-        return httpx.request(method, f"{self.cluster.service()}/v1/kv/{key}", timeout=30, trust_env=False).status_code
+        return self.cluster.request(method, f"/v1/kv/{key}").status_code
 
     def wait_until_healthy(self) -> None:
         self.wait_for_columns("QuorumHealthy", "Idle")

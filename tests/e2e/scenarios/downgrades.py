@@ -10,7 +10,7 @@ import pytest
 from tests.e2e.cluster import IMAGES, Kubernetes, until
 from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
-from tests.e2e.raftcluster import Found
+from tests.e2e.raftcluster import NO_AUTH, Found
 from tests.e2e.scenarios.rolling_update import ROLL_SECONDS, images, rolled
 from tests.support.releases import V0_5_0, V0_6_0, V0_7_0, extract, since
 from tools.images import build
@@ -57,7 +57,8 @@ async def test_held_upgrade_can_be_reverted_and_then_made_final(
 ) -> None:
     released = f"localhost/oarlock/node:{await asyncio.to_thread(load, installed, V0_7_0, tmp_path, 'node')}"
     current = IMAGES["node"]
-    cluster = await asyncio.to_thread(found, "held", image=released)
+    # That release cannot start a cluster with authentication.
+    cluster = await asyncio.to_thread(found, "held", image=released, auth=NO_AUTH)
     members = {member["nodeID"] for member in cluster.get()["status"]["members"]}
 
     def versions() -> tuple[int | None, int | None]:

@@ -6,7 +6,6 @@ import contextlib
 import json
 import time
 
-import httpx
 import pytest
 from tests.e2e import operators
 from tests.e2e.cluster import until
@@ -39,7 +38,7 @@ def find(shell, cluster, code):
 
 
 def write(cluster, pod):
-    httpx.put(f"{cluster.members()[pod]}/v1/kv/key", content="value", timeout=10, trust_env=False).raise_for_status()
+    cluster.access().request("PUT", f"{cluster.members()[pod]}/v1/kv/key", 10, content="value").raise_for_status()
 
 
 def wait_for_budget(cluster, allowed):

@@ -63,7 +63,7 @@ def get(cluster: RaftCluster, key: str) -> str:
 
 def run(cluster: RaftCluster, *arguments: str) -> str:
     where = ("exec", "-n", cluster.namespace, f"{cluster.name}-0", "--", "oarlock")
-    return cluster.kube.kubectl(*where, *arguments, "--endpoint", f"http://{cluster.name}:2379")
+    return cluster.kube.kubectl(*where, *arguments, "--endpoint", f"https://{cluster.name}:2379")
 
 
 def left(kube: Kubernetes, namespace: str) -> list[str]:

@@ -14,6 +14,7 @@ import pytest
 from tests.e2e import operators
 from tests.e2e.cluster import until
 from tests.e2e.partitions import cut_off
+from tests.e2e.raftcluster import NO_AUTH
 from tests.e2e.shell import Shell
 from tools.kube.services import Services
 
@@ -33,12 +34,12 @@ def succeeds(client, method, url):
 
 
 @contextlib.contextmanager
-def service_calls(cluster, pause_seconds=0.25):
+def service_calls(access, pause_seconds=0.25):
     """Yields a growing list with the method, the start, the end and the success of each call through the Service."""
-    url, calls, stopped = f"{cluster.service()}/v1/kv/key", [], threading.Event()
+    url, calls, stopped = "/v1/kv/key", [], threading.Event()
 
     def keep_calling(headers):
-        with httpx.Client(headers=headers, timeout=7, trust_env=False) as client:
+        with access.http(7, headers) as client:
             while not stopped.wait(pause_seconds):
                 for method in ("PUT", "GET"):
                     started = time.monotonic()
@@ -84,7 +85,7 @@ def test_clients_leave_a_member_whose_disk_hangs(found, tmp_path, leader):
     cluster, pod = found("hung"), "hung-2"
     cluster.transfer(leader)
     node_id = cluster.member(pod)["nodeID"]
-    with service_calls(cluster) as calls, hung_disk(cluster, pod, tmp_path / "mounted"):
+    with service_calls(cluster.access()) as calls, hung_disk(cluster, pod, tmp_path / "mounted"):
         check_clients_move(cluster, pod, calls)
         until("the Pod can be evicted", lambda: cluster.kube.get("pdb", cluster.name)["spec"]["minAvailable"] == 2, 30)
         until("the cause is named", lambda: f"{pod} has a hung disk" in cluster.condition("Degraded")[1], 30)
@@ -93,18 +94,19 @@ def test_clients_leave_a_member_whose_disk_hangs(found, tmp_path, leader):
 
 
 def test_clients_leave_an_isolated_member_and_return_without_a_majority(found):
-    cluster, pod = found("apart"), "apart-2"
-    kube, stale_url = cluster.kube, f"{cluster.service()}/v1/kv/key?consistency=stale"
+    """Authentication is disabled, because a member rejects all tokens after 30 seconds without a leader."""
+    cluster, pod = found("apart", auth=NO_AUTH), "apart-2"
+    kube, access, stale_url = cluster.kube, cluster.access(), "/v1/kv/key?consistency=stale"
     cluster.transfer("apart-0")
     with contextlib.ExitStack() as faults:
-        with service_calls(cluster) as calls:
+        with service_calls(access) as calls:
             faults.enter_context(cut_off(kube, pod, spared_namespace=operators.NAMESPACE))
             check_clients_move(cluster, pod, calls)
         faults.callback(kube.kubectl, "uncordon", *NODES)
         kube.kubectl("cordon", *NODES)
         deadline = time.monotonic() + MOVE_SECONDS
         kube.kubectl("delete", "pod", "apart-0", "apart-1", "--grace-period=1")
-        with httpx.Client(timeout=1, trust_env=False) as client:
+        with access.http(1) as client:
             until("a stale read", lambda: succeeds(client, "GET", stale_url), deadline - time.monotonic())
         assert list(cluster.ready_pods()) == [pod]
     cluster.wait_members(3, 120)
@@ -147,6 +149,6 @@ def test_cpu_throttling_is_named(found, tmp_path):
     cluster = found("slow", resources={"requests": {"cpu": "50m"}, "limits": {"cpu": "1"}})
     cluster.transfer("slow-0")
     resized = {"spec": {"containers": [{"name": "oarlock", "resources": {"limits": {"cpu": "50m"}}}]}}
-    with service_calls(cluster, pause_seconds=0):  # The load must exceed the limit on a host of any speed.
+    with service_calls(cluster.access(), pause_seconds=0):  # The load must exceed the limit on a host of any speed.
         cluster.kube.kubectl("patch", "pod", "slow-0", "--subresource=resize", "--patch", json.dumps(resized))
         check_cause_is_named(cluster, tmp_path, "slow-0 is throttled by its CPU limit")

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import pathlib
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
-import httpx
 import pytest
 from tests.e2e.cluster import ROOT, Kubernetes, until
 from tests.e2e.raftcluster import Found, RaftCluster
@@ -78,14 +79,14 @@ def update(cluster: RaftCluster, image: str) -> None:
 class Workers:
     """Clients that continuously put, take and finish jobs. The counters have one entry for each command."""
 
-    def __init__(self, url: str) -> None:
-        self.url, self.ended = url, False
+    def __init__(self, connect: Callable[[], AsyncClient]) -> None:
+        self.connect, self.ended = connect, False
         self.acknowledged: Counter[str] = Counter()
         self.unknown: Counter[str] = Counter()
         self.finished: set[int] = set()
 
     async def work(self, name: str) -> None:
-        async with AsyncClient(self.url, timeout=60) as client:
+        async with self.connect() as client:
             while not self.ended:
                 try:
                     await self.do(client, "put", payload=name)
@@ -110,16 +111,16 @@ class Workers:
 
 async def time_out_a_job_without_its_leader(cluster: RaftCluster, client: AsyncClient, workers: Workers) -> None:
     """Checks that a new leader fires the old leader's timer, and wakes a worker that waits on a follower."""
-    leader = await asyncio.to_thread(cluster.leader)
+    leader, access = await asyncio.to_thread(cluster.leader), await asyncio.to_thread(cluster.access)
     follower = next(url for pod, url in (await asyncio.to_thread(cluster.members)).items() if pod != leader)
     await workers.do(client, "put", payload="abandoned", queue="slow")
     started_at = time.monotonic()
     lost = await client.do("take", worker="crashed", queue="slow", timeout_seconds=VISIBILITY_SECONDS)
 
     async def wait_for_the_job() -> Any:
-        async with httpx.AsyncClient(timeout=130, trust_env=False) as http:
-            arguments = {"worker": "patient", "queue": "slow", "timeout_seconds": 3600}
-            response = await http.post(f"{follower}/v1/commands/take?wait_seconds=120", json=arguments)
+        arguments = {"worker": "patient", "queue": "slow", "timeout_seconds": 3600}
+        url = f"{follower}/v1/commands/take?wait_seconds=120"
+        response = await asyncio.to_thread(access.request, "POST", url, 130, json=arguments)
         assert response.status_code == 200, response.text
         assert time.monotonic() - started_at >= VISIBILITY_SECONDS, "the timer fired early"
         return response.json()["result"]
@@ -132,13 +133,21 @@ async def time_out_a_job_without_its_leader(cluster: RaftCluster, client: AsyncC
     await workers.do(client, "finish", id=job["id"], receipt=job["receipt"])
 
 
+@pytest.fixture
+def stack() -> Iterator[contextlib.ExitStack]:
+    with contextlib.ExitStack() as entered:
+        yield entered
+
+
 @pytest.mark.timeout(900)
 async def test_job_queue_loses_no_job_in_scaling_replacement_and_upgrade(
-    found: Found, kube: Kubernetes, tmp_path: pathlib.Path
+    found: Found, kube: Kubernetes, tmp_path: pathlib.Path, stack: contextlib.ExitStack
 ) -> None:
     first, second = [await asyncio.to_thread(image, kube, tmp_path / f"v{tag}", tag) for tag in (1, 2)]
     cluster = await asyncio.to_thread(lambda: found("shop", image=first))
-    workers = Workers(cluster.service())
+    access = cluster.access()
+    url = stack.enter_context(access.resolved())
+    workers = Workers(partial(AsyncClient, url, timeout=60, token=access.token, ca_file=access.write_ca(tmp_path)))
 
     async def recovers(members: int) -> None:
         """Waits until the cluster has this many members and the workers make progress."""
@@ -152,7 +161,7 @@ async def test_job_queue_loses_no_job_in_scaling_replacement_and_upgrade(
         await asyncio.to_thread(act)
         await recovers(members)
 
-    async with AsyncClient(cluster.service(), timeout=60) as client:
+    async with workers.connect() as client:
         # This job keeps running, with a pending timer, until the end of the scenario.
         await workers.do(client, "put", payload="long", queue="long")
         long = await client.do("take", worker="steady", queue="long", timeout_seconds=3600)

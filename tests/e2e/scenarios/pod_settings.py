@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
 
 import pytest
 from tests.e2e.cluster import Kubernetes, Object, until
@@ -63,18 +65,23 @@ def renewed(cluster: RaftCluster, before: set[str]) -> None:
     cluster.wait_members(3, 60)
 
 
+def first_node_address(kube: Kubernetes) -> str:
+    return str(kube.get("nodes")["items"][0]["status"]["addresses"][0]["address"])
+
+
 def outside(cluster: RaftCluster) -> list[str]:
     """Each member's own address outside Kubernetes: a port of the first Node."""
-    (address, *_) = (one["address"] for one in cluster.kube.get("nodes")["items"][0]["status"]["addresses"])
+    address = first_node_address(cluster.kube)
     services = [cluster.kube.find("service", f"{cluster.name}-{n}", "-n", cluster.namespace) for n in range(3)]
-    return [f"http://{address}:{one['spec']['ports'][0]['nodePort']}" for one in services if one is not None]
+    return [f"https://{address}:{one['spec']['ports'][0]['nodePort']}" for one in services if one is not None]
 
 
 @pytest.mark.timeout(600)
 async def test_pod_and_service_settings_are_validated_and_applied(
-    found: Found, logs: LogKeeper, tainted: Kubernetes
+    found: Found, logs: LogKeeper, tainted: Kubernetes, tmp_path: Path
 ) -> None:
-    cluster = await asyncio.to_thread(found, "shop", pod={"tolerations": ASKED["tolerations"]})
+    tls = {"alternativeNames": [first_node_address(tainted)]}
+    cluster = await asyncio.to_thread(found, "shop", pod={"tolerations": ASKED["tolerations"]}, tls=tls)
     first = uids(cluster)
     sidecar = SIDECAR | {"image": cluster.pods()[0]["spec"]["containers"][0]["image"]}
     settings = {**ASKED, "priorityClassName": PRIORITY, "extraContainers": [sidecar]}
@@ -106,10 +113,12 @@ async def test_pod_and_service_settings_are_validated_and_applied(
         assert printed.split() == [name, "debug", "1500"]
 
     endpoints = until("three Services", lambda: len(there := outside(cluster)) == 3 and there, 30)
+    access = cluster.access()
+    connect = partial(Client, token=access.token, ca_file=access.write_ca(tmp_path))
     for one in endpoints:  # each member by itself, then all together
-        with Client(one) as client:
+        with connect(one) as client:
             client.put("from/outside", one)
-    with Client(*endpoints) as client:
+    with connect(*endpoints) as client:
         item = client.get("from/outside")
     assert item is not None
     assert item.value.decode() == endpoints[-1]

@@ -80,7 +80,7 @@ def db(installed: Kubernetes) -> RaftCluster:
     kube.apply(*build_policy("Validating", "require-team", LABELED, validations=[check], matchConditions=[exempt]))
     until("the label is required", lambda: "no team" in dry_run(kube, "run", "probe"), 60)
     until("the quota is counted", lambda: kube.get("quota", "balancers", *WHERE)["status"].get("used"), 60)
-    return RaftCluster(kube, "db", HOME, https=True)
+    return RaftCluster(kube, "db", HOME)
 
 
 def list_writes(kube: Kubernetes) -> list[str]:

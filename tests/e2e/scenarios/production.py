@@ -6,7 +6,6 @@ The tests of `TestExample` run in order and share one release. Clients get nothi
 from __future__ import annotations
 
 import asyncio
-import base64
 import json
 import re
 import subprocess
@@ -42,8 +41,7 @@ class User:
 
     def __init__(self, cluster: RaftCluster, name: str, parent: Path) -> None:
         self.kube, self.directory = cluster.kube, parent / name
-        encoded = self.kube.get("secret", name, "-n", cluster.namespace)["data"]
-        self.data = {key: base64.b64decode(value).decode() for key, value in encoded.items()}
+        self.data = cluster.secret(name)
         self.directory.mkdir(exist_ok=True)
         for key, value in self.data.items():
             (self.directory / key).write_text(value)
@@ -70,7 +68,7 @@ def db(kube: Kubernetes, logs: LogKeeper, request: pytest.FixtureRequest) -> Raf
     """A cluster that is not installed yet, in a new namespace with restricted Pod Security."""
     name, labels = request.cls.namespace, {"pod-security.kubernetes.io/enforce": "restricted"}
     kube.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}})
-    return RaftCluster(kube, "db", name, https=True)
+    return RaftCluster(kube, "db", name)
 
 
 @pytest.fixture(scope="class")

@@ -26,7 +26,8 @@ class Counted:
     """Clients that write numbers under keys of their own; knows which were acknowledged, and when."""
 
     def __init__(self, cluster: RaftCluster) -> None:
-        self._url, self.acknowledged = f"{cluster.service()}/v1/kv/counted", dict[int, float]()
+        self._access, self.acknowledged = cluster.access(), dict[int, float]()
+        self._url = f"{self._access.service}/v1/kv/counted"
 
     async def run(self) -> None:
         numbers = itertools.count(1)
@@ -35,7 +36,7 @@ class Counted:
                 group.create_task(self._write(numbers))
 
     async def _write(self, numbers: Iterator[int]) -> None:
-        async with LoadClient(2.0) as http:
+        async with LoadClient(2.0, self._access.credentials) as http:
             for number in numbers:
                 with contextlib.suppress(NotSent, Lost):
                     response = await http.request("PUT", f"{self._url}/{number}", str(number).encode())
@@ -54,8 +55,8 @@ class Counted:
 
     async def missing(self) -> list[int]:
         """Acknowledged writes that are not there."""
-        async with LoadClient(10.0) as http:
-            return [n for n in self.acknowledged if (await http.request("GET", f"{self._url}/{n}")).status_code == 404]
+        async with LoadClient(10.0, self._access.credentials) as http:
+            return [n for n in self.acknowledged if (await http.request("GET", f"{self._url}/{n}")).status_code != 200]
 
 
 @pytest.mark.timeout(900)

@@ -5,13 +5,10 @@ The S3 server listens on the bridge of the tests' Kubernetes. Its credentials ma
 
 from __future__ import annotations
 
-import base64
 import json
 import pathlib
-import ssl
 from collections.abc import Iterator
 
-import httpx
 import pytest
 from tests.e2e.cluster import Kubernetes, Object, until
 from tests.e2e.raftcluster import RaftCluster, manifest
@@ -52,28 +49,7 @@ def back_up(cluster: RaftCluster, name: str, destination: Object) -> None:
 
 
 def ask(cluster: RaftCluster, method: str, value: bytes = b"") -> bytes:
-    """Reads or writes one key. With `spec.tls`, it uses the cluster's CA and its administrator's token."""
-
-    def secret(suffix: str, key: str) -> str:
-        found = cluster.kube.find("secret", f"{cluster.name}-{suffix}", "-n", cluster.namespace) or {}
-        return base64.b64decode(found.get("data", {}).get(key, "")).decode()
-
-    def attempt() -> httpx.Response | None:
-        url, headers, trust = f"{cluster.service()}/v1/kv/kept", {}, ssl.create_default_context()
-        if "tls" in cluster.get()["spec"]:
-            trust = ssl.create_default_context(cadata=secret("certificate", "ca.crt"))
-            trust.check_hostname = False  # the certificate does not name the Service's address
-            url = url.replace("http:", "https:")
-            headers = {"Authorization": f"Bearer {secret('client-admin', 'token') or 'none'}"}
-        try:
-            response = httpx.request(method, url, content=value, headers=headers, verify=trust, trust_env=False)
-        except httpx.ConnectError:  # the Service has no endpoint yet
-            return None
-        return None if response.status_code == 401 else response  # the operator is still issuing the token
-
-    response = until("the cluster responds", attempt, 120)
-    assert response is not None
-    return response.raise_for_status().content
+    return cluster.request(method, "/v1/kv/kept", content=value).raise_for_status().content
 
 
 @pytest.mark.timeout(900)
@@ -84,7 +60,7 @@ def test_cluster_is_restored_from_the_bucket_alone(kube_with_namespaces: Kuberne
         s3.request("PUT", "/backups")
         credentials = s3.user("writer", "backups", "s3:ListBucket", "s3:GetObject", "s3:PutObject")
         destination = {"s3": {"bucket": "backups", "prefix": "raft", "endpoint": s3.url, "credentialsSecretName": "s3"}}
-        for namespace, spec in ((prod, {"tls": {}, "auth": {}}), (staging, {"job": {"scratch": {"size": "64Mi"}}})):
+        for namespace, spec in ((prod, {}), (staging, {"job": {"scratch": {"size": "64Mi"}}})):
             create_namespace(kube, namespace, credentials)
             cluster = start(kube, namespace, **spec)
             for value in ("old", "new"):
@@ -107,7 +83,7 @@ def test_cluster_is_restored_from_the_bucket_alone(kube_with_namespaces: Kuberne
         assert (spec["replicas"], spec["storage"]["size"], spec["tls"]["mode"]) == (1, "320Mi", "Required")
         assert "bootstrap" not in spec
         assert ask(restored, "GET") == f"{prod} new".encode()
-        git = manifest("db", prod, replicas=1, minReadySeconds=3, tls={}, auth={})
+        git = manifest("db", prod, replicas=1, minReadySeconds=3)
         kube.kubectl("apply", "--server-side", "-f", "-", stdin=json.dumps(git))
 
         shell.check(f"kubectl raft restore copy {store} --latest --of {prod}/db")

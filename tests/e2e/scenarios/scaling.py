@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 
-import httpx
 import pytest
 from tests.e2e.cluster import until
 from tests.e2e.load_trial import trial
@@ -60,11 +59,10 @@ def test_leftover_data_never_fills_the_volumes(found: Found) -> None:
     """Four times from 5 to 3 and back with 120 MB of data on volumes of 1 GiB: each time more is set aside."""
     cluster = found("cycles", replicas=5, storage={"size": "1Gi", "retention": {"whenScaled": "Retain"}})
     value = os.urandom(1 << 20)
-    with httpx.Client(trust_env=False, timeout=30) as client:
+    with cluster.access().http() as client:
 
         def put(key: str) -> None:
-            url = f"{cluster.service()}/v1/kv/{key}"
-            until(f"{key} is written", lambda: client.put(url, content=value).is_success, 60)
+            until(f"{key} is written", lambda: client.put(f"/v1/kv/{key}", content=value).is_success, 60)
 
         for number in range(120):
             put(f"large-{number}")

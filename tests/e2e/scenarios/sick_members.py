@@ -11,7 +11,7 @@ import pytest
 from tests.e2e import operators
 from tests.e2e.cluster import until
 from tests.e2e.load_trial import trial
-from tests.e2e.raftcluster import is_ready
+from tests.e2e.raftcluster import NO_TLS, is_ready
 from tests.e2e.scenarios.rolling_update import images, rolled
 from tests.e2e.shell import Shell
 
@@ -96,14 +96,14 @@ async def test_update_and_token_rotation_finish_while_a_node_is_off(installed, f
 
 def test_only_a_bad_update_is_rolled_back_beside_a_drained_node(installed, found, newer, tmp_path):
     """The TLS migration uses the time in which a rollback of the good update would become due."""
-    shell, five = Shell(installed, tmp_path), found_five(installed, found, "plain")
+    shell, five = Shell(installed, tmp_path), found_five(installed, found, "plain", tls=NO_TLS)
     good, bad = found("good"), found("bad")
     old_images, before = images(bad), list_node_ids(five)
     try:
         shell.check(f"kubectl drain {NODE} --ignore-daemonsets --delete-emptydir-data --force --timeout=120s")
         for cluster in (good, bad):
             until("a Pod is Pending", lambda c=cluster: "not scheduled" in c.condition("Degraded")[1], 90)
-        five.change(tls={})
+        five.change(tls={"mode": "Required"})
         until("the TLS migration has begun", lambda: five.get()["status"].get("operation"), 60)
         good.change(image=newer["node"])
         bad.change(image="localhost/oarlock/node:no-such-tag")

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import ssl
 
-import httpx
 import pytest
+from tests.e2e.anonymous_client import check_closed
 from tests.e2e.cluster import Kubernetes, until
 from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
-from tests.e2e.raftcluster import Found, RaftCluster
+from tests.e2e.raftcluster import NO_TLS, Found, RaftCluster
 
 ROLL_SECONDS = 240.0
 FILES_SECONDS = 240.0  # for each kubelet to bring a Secret up to date, twice
@@ -33,7 +32,7 @@ def annotate(cluster: RaftCluster, annotation: str) -> None:
 async def test_running_cluster_switches_to_tls_and_rotates_its_ca(
     found: Found, logs: LogKeeper, kube: Kubernetes
 ) -> None:
-    cluster = found("secret")
+    cluster = found("secret", tls=NO_TLS)
     async with trial(cluster, logs, cluster.name) as tried:
         async with tried.disturbance("plain HTTP to TLS", lambda: speaks(cluster, "Permissive")):
             await asyncio.to_thread(cluster.change, tls={"mode": "Permissive"})
@@ -51,14 +50,7 @@ async def test_running_cluster_switches_to_tls_and_rotates_its_ca(
 
     await asyncio.to_thread(cluster.change, tls={"mode": "Required"})
     await asyncio.to_thread(speaks, cluster, "Required")
-    authorities = kube.get("configmap", "secret-ca")["data"]["ca.crt"]
-    trusted, url = ssl.create_default_context(cadata=authorities), cluster.service()
-    async with httpx.AsyncClient(verify=trusted, trust_env=False) as client:
-        assert (await client.get(f"{url}/v1/kv/a")).json()["code"] == "tls_required"
-        address = url.removeprefix("http://")
-        response = await client.put(
-            f"https://{address}/v1/kv/a", content=b"1", extensions={"sni_hostname": "secret.default.svc"}
-        )
-        assert response.is_success, response.text
+    check_closed(cluster)
+    cluster.request("PUT", "/v1/kv/a", content=b"1").raise_for_status()
     output = kube.kubectl("exec", "secret-0", "--", "oarlock", "get", "a")
     assert output.strip() == "1", "the commands in a pod know their authority"

@@ -7,7 +7,6 @@ import re
 import time
 from pathlib import Path
 
-import httpx
 import pytest
 from tests.e2e.cluster import IMAGES, ROOT, Kubernetes, until
 from tests.e2e.load_trial import trial
@@ -27,13 +26,13 @@ VALUES = {f"kept/{number}": f"value {number}".encode() * (number + 1) for number
 
 
 def write_values(cluster: RaftCluster) -> None:
-    with httpx.Client(base_url=cluster.service(), trust_env=False) as client:
+    with cluster.access().http() as client:
         for key, value in VALUES.items():
             client.put(f"/v1/kv/{key}", content=value).raise_for_status()
 
 
 def read_values(cluster: RaftCluster) -> dict[str, bytes]:
-    with httpx.Client(base_url=cluster.service(), trust_env=False) as client:
+    with cluster.access().http() as client:
         return {key: client.get(f"/v1/kv/{key}").raise_for_status().content for key in VALUES}
 
 

@@ -38,7 +38,7 @@ from tests.support.load.history_checker import (
     check_history,
     longest_gap,
 )
-from tests.support.load.http_client import LoadClient, Lost, NotSent, Response, Trust
+from tests.support.load.http_client import ANONYMOUS, Credentials, LoadClient, Lost, NotSent, Response
 
 STEADY_RATE = 100.0  # the acknowledgments per second that are needed to measure the pause that a fault causes
 STEADY_WINDOW_SECONDS = 3.0
@@ -68,8 +68,8 @@ class Load:
     """Runs writers that together aim at `rate` writes per second, and one reader for each member.
 
     `endpoints` has the writers' client URLs, and a writer moves to the next URL after a failure. `members` maps each
-    member's name to the client URL for its reader. A test may change both during the run, for example when a restarted
-    Pod gets a new address.
+    member's name to the client URL for its reader. A test may change both and `credentials` during the run, for example
+    when a restarted Pod gets a new address.
     """
 
     def __init__(
@@ -85,12 +85,13 @@ class Load:
         timeout_seconds: float = 7.0,
         seed: int = 1,
         prefix: str = "load/",
-        trust: Trust | None = None,
+        credentials: Credentials = ANONYMOUS,
     ) -> None:
         assert clients >= STEADY_CLIENTS, f"a steady load needs at least {STEADY_CLIENTS} clients, but got {clients}"
         assert keys >= clients, f"each of the {clients} clients needs its own key, but there are only {keys} keys"
         self.endpoints = list(endpoints)
         self.members = dict(members or {url: url for url in endpoints})
+        self.credentials = credentials
         self.history: list[Write | Read] = []
         self.acknowledged: list[float] = []
         self.disturbances: list[Disturbance] = []
@@ -102,7 +103,6 @@ class Load:
         self._value_bytes = value_bytes
         self._timeout = timeout_seconds
         self._seed = seed
-        self._trust = trust
         self._recent_clients: dict[int, float] = {}
 
     # .. running ..
@@ -159,7 +159,7 @@ class Load:
         """Reads every key linearizably through every member. Call it after `running` has exited."""
         final: dict[str, dict[str, Seen]] = {}
         deadline = time.monotonic() + timeout_seconds
-        async with LoadClient(self._timeout, self._trust) as http:
+        async with self._connect() as http:
             for member in list(self.members):
                 final[member] = {}
                 for key in self._names:
@@ -188,10 +188,13 @@ class Load:
 
     # .. clients ..
 
+    def _connect(self) -> LoadClient:
+        return LoadClient(self._timeout, lambda: self.credentials)
+
     async def _write_on(self, writer: _Writer, stop: asyncio.Event) -> None:
         turn = itertools.count(writer.client)
         due = time.monotonic() + self._interval * random.Random(self._seed + writer.client).random()
-        async with LoadClient(self._timeout, self._trust) as http:
+        async with self._connect() as http:
             endpoint = self.endpoints[next(turn) % len(self.endpoints)]
             for key in itertools.cycle(writer.keys):
                 await asyncio.sleep(max(0.0, due - time.monotonic()))
@@ -253,7 +256,7 @@ class Load:
 
     async def _read_on(self, member: str, stop: asyncio.Event) -> None:
         choice = random.Random(f"{self._seed} {member}")
-        async with LoadClient(self._timeout, self._trust) as http:
+        async with self._connect() as http:
             while not stop.is_set() and member in self.members:
                 await self._read(http, member, self.members[member], choice.choice(self._names))
                 await asyncio.sleep(self._read_interval)

@@ -17,8 +17,18 @@ import httptools
 
 CONNECT_SECONDS = 1.0
 
-Trust = Callable[[], tuple[ssl.SSLContext, str]]
-"""Returns the context for a new https connection, and the host name that the certificate must have."""
+
+class Credentials(NamedTuple):
+    context: ssl.SSLContext | None = None  # for https URLs
+    host: str = ""  # the name that the member's certificate must have
+    token: str = ""
+
+    @property
+    def headers(self) -> dict[str, str]:
+        return {"authorization": f"Bearer {self.token}"} if self.token else {}
+
+
+ANONYMOUS = Credentials()
 
 
 class NotSent(Exception):
@@ -89,10 +99,13 @@ class _Connection(asyncio.Protocol):
 
 
 class LoadClient:
-    """`async with LoadClient(seconds) as http: await http.request("GET", url)`."""
+    """`async with LoadClient(seconds) as http: await http.request("GET", url)`.
 
-    def __init__(self, seconds: float, trust: Trust | None = None) -> None:
-        self._seconds, self._trust = seconds, trust
+    `credentials` is called for each request, so that a test can replace the token and the CA during a run.
+    """
+
+    def __init__(self, seconds: float, credentials: Callable[[], Credentials] = lambda: ANONYMOUS) -> None:
+        self._seconds, self._credentials = seconds, credentials
         self._address, self._connection = ("", 0), _Connection()
 
     async def __aenter__(self) -> Self:
@@ -107,15 +120,16 @@ class LoadClient:
         self, method: str, url: str, content: bytes = b"", headers: dict[str, str] | None = None
     ) -> Response:
         """Raises NotSent and Lost."""
-        parts = urlsplit(url)
+        parts, credentials = urlsplit(url), self._credentials()
         address = parts.hostname or "", parts.port or 80
         if address != self._address or self._connection.transport.is_closing():
-            await self._connect(address, self._trust if parts.scheme == "https" else None)
+            await self._connect(address, credentials if parts.scheme == "https" else ANONYMOUS)
         lines = [
             f"{method} {parts.path or '/'}{'?' if parts.query else ''}{parts.query} HTTP/1.1",
             f"host: {parts.netloc}",
         ]
-        lines += [f"content-length: {len(content)}", *(f"{name}: {value}" for name, value in (headers or {}).items())]
+        headers = {"content-length": str(len(content)), **credentials.headers, **(headers or {})}
+        lines += [f"{name}: {value}" for name, value in headers.items()]
         connection = self._connection
         connection.response = response = asyncio.get_running_loop().create_future()
         connection.transport.write("\r\n".join([*lines, "", ""]).encode("latin-1") + content)
@@ -128,13 +142,12 @@ class LoadClient:
             if not response.done() or response.cancelled() or response.exception() is not None:
                 self._close()
 
-    async def _connect(self, address: tuple[str, int], trust: Trust | None) -> None:
+    async def _connect(self, address: tuple[str, int], credentials: Credentials) -> None:
         self._close()
-        context, host = trust() if trust else (None, None)
         try:
             async with asyncio.timeout(CONNECT_SECONDS):
                 _, self._connection = await asyncio.get_running_loop().create_connection(
-                    _Connection, *address, ssl=context, server_hostname=host
+                    _Connection, *address, ssl=credentials.context, server_hostname=credentials.host or None
                 )
         except (OSError, TimeoutError) as error:
             raise NotSent(type(error).__name__) from None
