@@ -25,13 +25,13 @@ def check_only_the_disk_is_blamed(cluster, pod, shell):
     assert cluster.member(pod).get("fault") == "BlockedByDisk"
     report = " ".join(shell.run(f"kubectl raft doctor {cluster.name}").stdout.split())
     for text in (cluster.condition("Degraded")[1], report):
-        assert "frozen" in text
+        assert "hung disk" in text or "disk hangs" in text, text
         assert not any(word in text for word in ("Isolated", "NetworkPolicy", "network between")), text
 
 
 def test_both_rotations_finish_beside_a_frozen_volume(found, tmp_path):
     cluster = found("frozen", tls={"mode": "Permissive"})  # The clients use plain HTTP, so they need no CA.
-    pod = max(cluster.ready_pods().keys() - {cluster.leader()})
+    pod = max(cluster.ready_pods().keys() - {cluster.get()["status"]["leader"]})
     shell, before = Shell(cluster.kube, tmp_path), identify_processes(cluster)
 
     def has_rejoined():
