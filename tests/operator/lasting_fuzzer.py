@@ -9,14 +9,12 @@ The faults are then healed, and everything must finish without another edit. To 
 
 from __future__ import annotations
 
-import asyncio
 import random
 import sys
-from collections import Counter
 from collections.abc import Callable
-from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 
-from tests.operator import fuzzer, lasting_faults, oracles, wait_oracles
+from tests.operator import fuzzer, lasting_faults, oracles, seed_runner, wait_oracles
 from tests.operator.fake.cluster import NAME, InvariantViolation
 from tests.operator.fake.faults import NO_FAULTS, FaultySim
 from tests.operator.lasting_faults import FAULTS, come_to_rest, spec_of, use_class
@@ -161,27 +159,8 @@ REQUESTS: tuple[Callable[[LastingScenario], None], ...] = (
 )
 
 
-def run_seed(seed: int) -> tuple[Counter[str], str]:
-    """Returns the scenario's counts, and its violation or an empty string."""
-    fuzzer.quiet_logs()
-    scenario = LastingScenario(seed)
-    try:
-        asyncio.run(scenario.run())
-    except InvariantViolation as violation:
-        return scenario.counts, f"seed {seed} {scenario.events}: {violation}"
-    return scenario.counts, ""
-
-
-def main(first_seed: int, count: int) -> int:
-    counts, failures = Counter(), 0
-    with ProcessPoolExecutor() as pool:
-        for some, violation in pool.map(run_seed, range(first_seed, first_seed + count)):
-            counts, failures = counts + some, failures + bool(violation)
-            if violation:
-                print(violation, flush=True)
-    print(f"{failures} of {count} seeds failed: {dict(sorted(counts.items()))}")
-    return int(failures > 0)
-
+run_seed = partial(seed_runner.run_seed, LastingScenario)
+main = partial(seed_runner.run_seeds, LastingScenario)
 
 if __name__ == "__main__":
     sys.exit(main(*map(int, sys.argv[1:])))

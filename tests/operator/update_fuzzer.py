@@ -17,17 +17,16 @@ To run new seeds:
 
 from __future__ import annotations
 
-import asyncio
 import copy
 import random
 import re
 import sys
 from collections import Counter
 from collections.abc import Callable
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 
-from tests.operator import fuzzer, lasting_faults
+from tests.operator import lasting_faults, seed_runner
 from tests.operator.fake.cluster import NAME, InvariantViolation, Sim
 from tests.operator.fake.controllers import copied, revision
 from tests.operator.lasting_faults import FAULTS, count_steps, skip_time, spec_of
@@ -313,26 +312,8 @@ class UpdateScenario:
         return f"{images}, {progressing['reason']}: {progressing['message']}"
 
 
-def run_seed(seed: int) -> tuple[Counter[str], str]:
-    """Returns the scenario's counts, and its violation or an empty string."""
-    fuzzer.quiet_logs()
-    scenario = UpdateScenario(seed)
-    try:
-        asyncio.run(scenario.run())
-    except InvariantViolation as violation:
-        return scenario.counts, f"seed {seed} {scenario.events}: {violation}"
-    return scenario.counts, ""
-
-
-def main(first_seed: int, count: int) -> int:
-    counts, failures = Counter(), 0
-    for some, violation in map(run_seed, range(first_seed, first_seed + count)):
-        counts, failures = counts + some, failures + bool(violation)
-        if violation:
-            print(violation, flush=True)
-    print(f"{failures} of {count} seeds failed: {dict(sorted(counts.items()))}")
-    return int(failures > 0)
-
+run_seed = partial(seed_runner.run_seed, UpdateScenario)
+main = partial(seed_runner.run_seeds, UpdateScenario)
 
 if __name__ == "__main__":
     sys.exit(main(*map(int, sys.argv[1:])))
