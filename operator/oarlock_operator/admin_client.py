@@ -80,8 +80,9 @@ class MemberClient:
         """Appends a log entry, and repeatedly yields its index and the leader's status, until the read timeout.
 
         The entry revokes a token that cannot exist, which changes nothing, and works with every state machine and on
-        a full disk. If a client's entry comes first, the index is that entry's. If the leader accepts no writes, the
-        index is that of its last entry, because a restart may be the repair.
+        a full disk. The admin API of release 0.7 has no other way to append an entry without an effect. If a client's
+        entry comes first, the index is that entry's. If the leader accepts no writes, the index is that of its last
+        entry, because a restart may be the repair.
         """
         last_index = (await self.status(leader)).last_index
         try:

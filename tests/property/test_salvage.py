@@ -25,9 +25,13 @@ from oarlock.kv import KvMachine
 from oarlock.kv.commands import Put
 from oarlock.kv.encoding import escape, invert_revision
 from oarlock.machine import Environment
+from oarlock.machine.auth.tokens import IssueToken, RevokeToken, digest_of, encode_change
+from oarlock.machine.auth.user_commands import DeleteRole, encode_user_command
+from oarlock.machine.command import MEMBER, Command
 from oarlock.machine.errors import CannotRestore
 from oarlock.machine.file.meta_page import restored_pages
 from oarlock.machine.integrity.salvage import Loss, Losses
+from oarlock.machine.permissions import Permissions
 from oarlock.machine.restore import restore
 from oarlock.raft.types import Configuration
 from oarlock.storage import log_dump
@@ -36,6 +40,7 @@ from oarlock.storage.compressed import compressed_path, zstd
 from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.frame import HEADER_BYTES
 from oarlock.storage.segment import segment_path
+from oarlock_operator.admin_client import IMPOSSIBLE_TOKEN
 
 VARIANTS = {"plain": {}, "tokens": {"has_tokens": True}, "held": {"held": True}}
 
@@ -329,6 +334,31 @@ def test_condition_that_holds_only_because_its_key_is_lost_makes_the_key_uncerta
     salvaged, content = crashed.salvage()
     assert content.keys[b"guarded"].value == b"rejected"
     assert b"guarded" in salvaged.losses.names(Loss.UNCERTAIN)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("payload", "is_doubted"),
+    [
+        pytest.param(encode_change(RevokeToken(IMPOSSIBLE_TOKEN)), False, id="quorum check"),
+        pytest.param(encode_change(RevokeToken("intact")), True, id="revocation"),
+        pytest.param(encode_change(IssueToken("new", digest_of(b"new"), Permissions())), True, id="new token"),
+        pytest.param(encode_user_command(DeleteRole("role")), True, id="user command"),
+    ],
+)
+def test_only_a_possible_change_after_a_lost_token_discards_the_others(tmp_path, payload, is_doubted) -> None:
+    issues = [encode_change(IssueToken(name, digest_of(name.encode()), Permissions())) for name in ("lost", "intact")]
+    payloads = zip((100, 101, 159), (*issues, payload), strict=True)  # The checkpoint follows write 129.
+    fixed = {number: Command(one, by=MEMBER, of_access=True) for number, one in payloads}
+    recording = asyncio.run(record(tmp_path / "member", 0, fixed=fixed))
+    crashed = Damaged(recording, recording.crashed, tmp_path / "damaged")
+    crashed.lose_copies()
+    crashed.keep_only(lambda _: True)
+    crashed.replace(digest_of(b"lost"))
+    salvaged, content = crashed.salvage()
+    assert Loss.RECORD in kinds_of(salvaged)
+    assert (Loss.AUTHENTICATION in kinds_of(salvaged)) == is_doubted
+    assert list(content.access.tokens) == ([] if is_doubted else ["intact"])
 
 
 @pytest.mark.slow

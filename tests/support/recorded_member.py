@@ -117,7 +117,7 @@ async def record(
     held: bool = False,
     has_tokens: bool = False,
     writes: int = 160,
-    fixed: Mapping[int, kv.Operation] | None = None,
+    fixed: Mapping[int, kv.Operation | Command] | None = None,
 ) -> Recording:
     """Takes a snapshot after half of the writes, and a checkpoint 30 writes before the end.
 
@@ -138,7 +138,7 @@ async def record(
         for number in range(writes):
             command = _command(rng, content, state.applied.term, number, has_tokens=has_tokens)
             if fixed and number in fixed:
-                command = Command(kv.encode(fixed[number]))
+                command = write if isinstance(write := fixed[number], Command) else Command(kv.encode(write))
             await node.propose_command(command, grows=False)
             recording.ledger[state.applied.index] = content = content_of(state)
             if number % 10 == 9:

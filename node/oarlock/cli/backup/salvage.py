@@ -41,7 +41,7 @@ from oarlock.kv.metadata import REVISIONS
 from oarlock.kv.salvage_replay import ReplayDoubts, written_keys
 from oarlock.machine import applied_metadata
 from oarlock.machine.applied_metadata import StatePosition
-from oarlock.machine.auth.tokens import reset_access
+from oarlock.machine.auth.tokens import AuthState, RevokeToken, decode_change, reset_access
 from oarlock.machine.command import Command, decode_batch
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import NewerState, StateOutOfSpace, UnknownEntry, WrongState
@@ -132,6 +132,16 @@ def _commands_of(entry: Entry) -> Sequence[Command]:
     return ()
 
 
+def _may_change_access(command: Command, access: AuthState) -> bool:
+    """A revocation of an absent token changes nothing, whoever sent it. The operator logs one before each restart."""
+    if not command.of_access:
+        return False
+    with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):  # The command may be a `UserCommand`.
+        change = decode_change(command.payload)
+        return not isinstance(change, RevokeToken) or change.name in access.tokens
+    return True
+
+
 class _Replay:
     """Applies entries whether or not they are known to be committed, because any of them may have been acknowledged."""
 
@@ -150,7 +160,7 @@ class _Replay:
             needs_class = environment.cluster_version < environment.machine.executes_since
             if needs_class or losses.count(Loss.RECORD, Loss.AUTHENTICATION):  # Every execution could then conflict.
                 return False
-        if losses.count(Loss.RECORD) and any(command.of_access for command in commands):
+        if losses.count(Loss.RECORD) and any(_may_change_access(one, environment.access) for one in commands):
             doubt_access(losses)  # A lost token may have revoked another token.
         job = environment.begin([entry])
         job.run(math.inf, time.monotonic)
