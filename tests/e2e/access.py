@@ -5,9 +5,9 @@ An `Access` describes one moment. A restore, a re-creation or a change of TLS ne
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import contextlib
-import socket
 import ssl
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
@@ -93,16 +93,17 @@ class Access:
 
     @contextlib.contextmanager
     def resolved(self) -> Iterator[str]:
-        """Yields the URL with the Service's name, which this process can resolve during the block.
+        """Yields the URL with the Service's name, which the running event loop can resolve during the block.
 
-        Oarlock's Python client needs that URL, because it always verifies the host that it connects to.
+        `AsyncClient` needs that URL, because it always verifies the host that it connects to.
         """
-        look_up = socket.getaddrinfo
+        loop = asyncio.get_running_loop()
+        look_up = loop.getaddrinfo
 
         def look_up_service(host: str | bytes | None, *arguments: Any, **options: Any) -> Any:
             return look_up(self.address if host in (self.host, self.host.encode()) else host, *arguments, **options)
 
-        with mock.patch.object(socket, "getaddrinfo", look_up_service):
+        with mock.patch.object(loop, "getaddrinfo", look_up_service):
             yield self.url(self.host)
 
 

@@ -35,9 +35,7 @@ def pod(name: str, namespace: str, *command: str, secret: str = "") -> dict:
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "namespace": namespace}, "spec": spec}
 
 
-def run_pod(
-    kube: Kubernetes, name: str, namespace: str, *command: str, seconds: float = 30, secret: str = ""
-) -> str:
+def run_pod(kube: Kubernetes, name: str, namespace: str, *command: str, seconds: float = 30, secret: str = "") -> str:
     """What the pod wrote; raises AssertionError with it if the command failed."""
     kube.apply(pod(name, namespace, *command, secret=secret))
 

@@ -30,7 +30,13 @@ def with_cluster_dns(kube: Kubernetes) -> tuple[str, ...]:
 
 @contextlib.asynccontextmanager
 async def undisturbed_clients(
-    cluster: RaftCluster, prefix: str, *, hosts: Sequence[str] = (), sync_seconds: int = 0, clients: Sequence[str] = workloads.CLIENTS, user: str = ""
+    cluster: RaftCluster,
+    prefix: str,
+    *,
+    hosts: Sequence[str] = (),
+    sync_seconds: int = 0,
+    clients: Sequence[str] = workloads.CLIENTS,
+    user: str = "",
 ) -> AsyncIterator[workloads.Workloads]:
     """Fails if a client sees a failed call, an ended watch or a lost lock during the block.
 

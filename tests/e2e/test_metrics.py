@@ -78,7 +78,9 @@ def leader_of(prometheus: Prometheus) -> str:
     return next(iter(samples))
 
 
-def test_prometheus_scrapes_every_member_and_operator_metric(prometheus: Prometheus, addresses: dict[str, str], access: Access) -> None:
+def test_prometheus_scrapes_every_member_and_operator_metric(
+    prometheus: Prometheus, addresses: dict[str, str], access: Access
+) -> None:
     write(access, addresses["three-0"], "metrics/first").raise_for_status()
     prometheus.until("sum by (member) (oarlock_http_requests_total)", lambda samples: bool(samples.get("three-0")))
     assert OF_A_MEMBER - prometheus.names("members") == set()
@@ -88,7 +90,9 @@ def test_prometheus_scrapes_every_member_and_operator_metric(prometheus: Prometh
     assert set(prometheus.ask("sum by (member) (oarlock_raft_role)").values()) == {1.0}
 
 
-def test_writes_advance_the_index_and_latency_metrics(prometheus: Prometheus, addresses: dict[str, str], access: Access) -> None:
+def test_writes_advance_the_index_and_latency_metrics(
+    prometheus: Prometheus, addresses: dict[str, str], access: Access
+) -> None:
     moving = (
         "oarlock_raft_commit_index", "oarlock_raft_applied_index", "oarlock_raft_last_index",
         "oarlock_wal_fsync_seconds_count",

@@ -47,7 +47,10 @@ def test_a_write_through_the_service_is_read_from_each_member(three: RaftCluster
 def test_the_sample_requires_tls_and_a_token(three: RaftCluster) -> None:
     check_routes(three)
     check_closed(three)
-    assert three.kube.kubectl("exec", "-n", three.namespace, "three-0", "--", "oarlock", "get", "greeting").strip() == "hello"
+    assert (
+        three.kube.kubectl("exec", "-n", three.namespace, "three-0", "--", "oarlock", "get", "greeting").strip()
+        == "hello"
+    )
 
 
 @pytest.mark.timeout(900)

@@ -30,14 +30,14 @@ def check_only_the_disk_is_blamed(cluster, pod, shell):
 
 
 def test_both_rotations_finish_beside_a_frozen_volume(found, tmp_path):
-    cluster = found("frozen", tls={"mode": "Permissive"})  # The clients use plain HTTP, so they need no CA.
+    cluster = found("frozen")
     pod = max(cluster.ready_pods().keys() - {cluster.get()["status"]["leader"]})
-    shell, before = Shell(cluster.kube, tmp_path), identify_processes(cluster)
+    shell, access, before = Shell(cluster.kube, tmp_path), cluster.access(), identify_processes(cluster)
 
     def has_rejoined():
         return cluster.member(pod).get("state") == "Participating" and cluster.condition("Degraded")[0] == "False"
 
-    with service_calls(cluster, pause_seconds=1) as calls:  # A member blocks only when it writes.
+    with service_calls(access, pause_seconds=1) as calls:  # A member blocks only when it writes.
         with hung_disk(cluster, pod, tmp_path / "mounted"):
             frozen_at = time.monotonic()
             until("the member is blocked", lambda: cluster.member(pod).get("fault") == "BlockedByDisk", 180)
@@ -50,6 +50,7 @@ def test_both_rotations_finish_beside_a_frozen_volume(found, tmp_path):
             annotate(cluster, f"{names.TRUSTED_ANNOTATION}={new_ca}")
             until("the new CA signs", lambda: tls(cluster, "authority") == new_ca, PATIENCE_SECONDS + FILES_SECONDS, 2)
             assert time.monotonic() - frozen_at > PATIENCE_SECONDS
+            access.context.load_verify_locations(cadata=cluster.access().authorities)  # The clients load the new CA.
             until("the token is rotated", lambda: cluster.get()["status"].get("rotateToken") == "1", FILES_SECONDS, 2)
             rotated_at = time.monotonic()
             print(f"Both rotations had finished {rotated_at - frozen_at:.0f} s after the freeze.")

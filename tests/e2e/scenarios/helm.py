@@ -7,7 +7,7 @@ Before them `kubectl apply` had installed an operator; after them it has again.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
@@ -20,6 +20,7 @@ from tests.e2e.raftcluster import RaftCluster
 KEYS = "helm-keys"  # the namespace of the clusters, where Pod Security is restricted
 ELSEWHERE = "helm-elsewhere"  # a second namespace for the operator
 TAKE_OVER = ("--take-ownership", "--force-conflicts")  # kubectl holds the fields that it once applied
+WITH_THE_VOLUMES = ("Secret/db-authority", "Secret/db-certificate")  # These live as long as the volumes.
 GONE_SECONDS = 60.0
 ROLL_SECONDS = 240.0
 
@@ -74,8 +75,8 @@ def left(kube: Kubernetes, namespace: str) -> list[str]:
     return [name for name in named if not name.startswith("Secret/sh.helm.release")]
 
 
-def wait_gone(kube: Kubernetes, namespace: str) -> None:
-    until(f"nothing is left in {namespace}", lambda: not left(kube, namespace), GONE_SECONDS)
+def wait_gone(kube: Kubernetes, namespace: str, kept: Sequence[str] = ()) -> None:
+    until(f"only {kept} is left in {namespace}", lambda: sorted(left(kube, namespace)) == sorted(kept), GONE_SECONDS)
 
 
 def test_helm_takes_over_a_kubectl_installation_only_on_request(by_helm: Helm) -> None:
@@ -122,7 +123,7 @@ def test_uninstalling_the_operator_first_completes_and_keeps_the_data(by_helm: H
     assert kube.find("crd", "raftclusters.oarlock.dev"), "and with it every cluster"
     assert get(db, "greeting") == "hello", "members need no operator"
     by_helm("uninstall", "db", "-n", KEYS, "--wait", "--timeout=60s")
-    wait_gone(kube, KEYS)
+    wait_gone(kube, KEYS, WITH_THE_VOLUMES)
     assert db.claims().keys() == kept
 
 
@@ -155,8 +156,12 @@ def test_scaling_replicas_that_helm_owns_conflicts_with_the_next_upgrade(by_helm
 def test_uninstalling_the_cluster_first_completes_and_removes_volumes_if_asked(by_helm: Helm, db: RaftCluster) -> None:
     kube = db.kube
     by_helm("upgrade", "again", CLUSTER, "-n", KEYS, "--reuse-values", "--set=storage.retention.whenDeleted=Delete")
-    claimed = ("pvc", "data-db-0", "-n", KEYS)
-    until("the volumes have an owner", lambda: kube.get(*claimed)["metadata"].get("ownerReferences"), 60)
+    owned = ("pvc/data-db-0", *WITH_THE_VOLUMES, "-n", KEYS)
+
+    def have_owners() -> bool:
+        return all(item["metadata"].get("ownerReferences") for item in kube.get(*owned)["items"])
+
+    until("the volumes and the certificates have an owner", have_owners, 60)
     by_helm("uninstall", "again", "-n", KEYS, "--wait", "--timeout=60s")
     wait_gone(kube, KEYS)
     until(

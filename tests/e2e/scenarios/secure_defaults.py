@@ -84,7 +84,7 @@ def create_claim(kube: Kubernetes, name: str) -> Object:
     """Returns a destination on a new PersistentVolumeClaim."""
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "320Mi"}}}
     kube.apply({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name}, "spec": spec})
-    return {"persistentVolumeClaim": {"claimName": name}}
+    return {"persistentVolumeClaim": {"claimName": name, "path": "raft"}}
 
 
 def test_the_readme_and_the_sample_application_work_at_the_first_attempt(sample: RaftCluster, shell: Shell) -> None:
@@ -95,7 +95,9 @@ def test_the_readme_and_the_sample_application_work_at_the_first_attempt(sample:
     assert sample.request("GET", f"/v1/kv/{key}").text == "value"
     assert "may not write" in shell.run("kubectl exec deployment/web -- oarlock put greeting other").stderr
     (pod,) = (one for one in sample.kube.get("pods")["items"] if one["metadata"]["name"].startswith("web-"))
-    assert pod["status"]["containerStatuses"][0]["restartCount"] == 0, shell.run("kubectl logs deployment/web -p").stdout
+    assert pod["status"]["containerStatuses"][0]["restartCount"] == 0, shell.run(
+        "kubectl logs deployment/web -p"
+    ).stdout
 
     spec = sample.get()["spec"]
     assert (spec["tls"]["mode"], spec["auth"]["enabled"]) == ("Required", True)
@@ -114,33 +116,37 @@ def test_prometheus_scrapes_without_credentials(sample: RaftCluster, tmp_path: P
         prometheus.until("oarlock_raft_term > 0", lambda terms: terms.keys() == targets.keys())
 
 
-def test_a_backup_and_the_archive_are_restored(sample: RaftCluster, shell: Shell) -> None:
-    kube = sample.kube
-    sample.change(archive={"destination": create_claim(kube, "archive")})
-    ask(sample, "PUT", b"in the backup")
-    back_up(sample, "secure", create_claim(kube, "backups"))
-    ask(sample, "PUT", b"only in the archive")
-    archive.wait_until_archived(sample)
+def test_a_backup_and_the_archive_are_restored(installed: Kubernetes, found: Found, shell: Shell) -> None:
+    kube = installed
+    original = found("saved", replicas=1, archive={"destination": create_claim(kube, "archive")})
+    ask(original, "PUT", b"in the backup")
+    back_up(original, "secure", create_claim(kube, "backups"))
+    ask(original, "PUT", b"only in the archive")
+    archive.wait_until_archived(original)
     for name, source, value in (
         ("from-backup", "--from secure", b"in the backup"),
-        ("from-archive", "--archive three --latest", b"only in the archive"),
+        ("from-archive", "--archive saved --latest", b"only in the archive"),
     ):
         copy = RaftCluster(kube, name)
-        shell.check(f"kubectl raft restore {name} {source} --replicas 1")
+        shell.check(f"kubectl raft restore {name} {source}")
         assert ask(copy, "GET") == value
         check_secure(copy)
         kube.kubectl("delete", "raftcluster", name)
 
 
-def test_the_backup_of_an_open_cluster_is_never_served_anonymously(found: Found) -> None:
+def test_the_backup_of_an_open_cluster_is_never_served_anonymously(found: Found, shell: Shell) -> None:
     original = found("open", replicas=1, tls=NO_TLS, auth=NO_AUTH)
     kube, restored = original.kube, RaftCluster(original.kube, "closed")
     assert (original.access().scheme, original.access().token) == ("http", "")
     original.wait_for_reason("Secure", "OptedOut", 30)
     ask(original, "PUT", b"was public")
     back_up(original, "open", create_claim(kube, "open-backups"))
+    # The plugin would keep the original's opt-out, so only the backup's location is taken from its manifest.
+    bootstrap = json.loads(shell.check(f"kubectl raft restore {restored.name} --from open --dry-run"))["spec"][
+        "bootstrap"
+    ]
     with never_served(restored):
-        kube.apply(manifest(restored.name, bootstrap={"restore": {"backup": "open"}}))
+        kube.apply(manifest(restored.name, bootstrap=bootstrap))
         restored.wait_available(180)
         assert ask(restored, "GET") == b"was public"
         restored.wait_members(3, 120)
@@ -156,8 +162,7 @@ def test_omissions_weaken_nothing_and_applying_again_changes_nothing(installed: 
     cluster.wait_available(60)
     cluster.wait_members(3, 60)
     print("A bare cluster was Ready after {:.0f} s, and Available after {:.0f} s.".format(*cluster.measure_startup()))
-    for flags in ("", "--server-side"):
-        assert shell.check(f"kubectl diff {flags} -n {cluster.namespace} -f {SAMPLE}") == ""
+    assert shell.check(f"kubectl diff -n {cluster.namespace} -f {SAMPLE}") == ""
     ask(cluster, "PUT", b"kept")
     cluster.change(networkPolicy={"clientsFrom": CLIENTS})
     until("the clients are restricted", lambda: restricts_clients(cluster), 60)

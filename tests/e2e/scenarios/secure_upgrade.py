@@ -14,10 +14,11 @@ from tests.e2e.scenarios.downgrades import load
 from tests.e2e.scenarios.rolling_update import rolled
 from tests.e2e.scenarios.sick_members import is_idle
 from tests.e2e.scenarios.storage import containers
-from tests.e2e.scenarios.upgrades import NOW, apply, record_security
+from tests.e2e.scenarios.upgrades import NOW, apply
 from tests.e2e.service_clients import undisturbed_clients
 from tests.e2e.shell import Shell
 from tests.etcd.restarts.workloads import GO, PYTHON
+from tests.support import manual
 from tests.support.releases import V0_7_0
 
 pytestmark = pytest.mark.timeout(900)
@@ -44,6 +45,13 @@ def replace_operator(kube: Kubernetes, sources: Path, tag: str, *clusters: RaftC
         return len(pods) == 1 and holders <= {pods[0]["metadata"]["name"]}
 
     until("only the new operator runs, and it holds the Leases", is_alone, 120)
+
+
+def record_security(shell: Shell, cluster: RaftCluster) -> None:
+    """Runs the manual's command that must precede a rollback of the operator."""
+    blocks = manual.code_blocks(manual.page("run/upgrade.md"), "sh")
+    (command,) = (block for block in blocks if ".status.security" in block)
+    shell.check("set -e\n" + command.replace("three", cluster.name))
 
 
 def measure_startup(kube: Kubernetes, name: str) -> float:
@@ -81,10 +89,12 @@ async def test_upgrade_and_rollback_fail_no_call_and_weaken_nothing(
         cluster.wait_members(3, 120)
         until("cluster version 5", lambda cluster=cluster: cluster.get()["status"].get("clusterVersion") == 5, 60)
     # The release enables authentication only after the cluster has become available.
-    until("a token is required", lambda: secure.access().with_token("").request("GET", "/v1/kv/a").status_code == 401, 60)
+    until(
+        "a token is required", lambda: secure.access().with_token("").request("GET", "/v1/kv/a").status_code == 401, 60
+    )
     for cluster in clusters:
         cluster.request("PUT", "/v1/kv/kept", content="value").raise_for_status()
-    specs, credentials = [cluster.get()["spec"] for cluster in clusters], secure.access()
+    open_spec, credentials = opened.get()["spec"], secure.access()
 
     def roll(image: str) -> None:
         for cluster in clusters:
@@ -99,7 +109,7 @@ async def test_upgrade_and_rollback_fail_no_call_and_weaken_nothing(
         secure.wait_for_reason("Secure", "Secured", 60)
         assert all(map(is_idle, clusters))
         assert [containers(cluster) for cluster in clusters] == processes
-        assert opened.get()["spec"] == specs[0]
+        assert opened.get()["spec"] == open_spec
 
     def upgrade_members() -> None:
         secure.change(tls=None, auth=None)  # An older manifest omits both, which the old operator would obey.
@@ -136,6 +146,7 @@ async def test_upgrade_and_rollback_fail_no_call_and_weaken_nothing(
 
     check_closed(secure)
     assert secure.access() == credentials
-    assert {key: secure.get()["spec"][key] for key in ("tls", "auth")} == {key: specs[1][key] for key in ("tls", "auth")}
+    spec = secure.get()["spec"]
+    assert (spec["tls"]["mode"], spec["auth"]["enabled"]) == ("Required", True)
     assert not {"tls", "auth"} & opened.get()["spec"].keys()
     assert [cluster.request("GET", "/v1/kv/kept").text for cluster in clusters] == ["value", "value"]

@@ -44,7 +44,9 @@ async def test_an_open_cluster_is_secured_without_a_failed_call(found: Found) ->
             anonymous.note("TLS and tokens are offered")
             await asyncio.to_thread(offer_tls_and_tokens)
             await asyncio.to_thread(with_credentials.enter_context, application.writing(cluster))
-            go = await with_credentials.enter_async_context(undisturbed_clients(cluster, "go/", clients=(GO,), user="go"))
+            go = await with_credentials.enter_async_context(
+                undisturbed_clients(cluster, "go/", clients=(GO,), user="go")
+            )
         go.note("TLS and tokens are required")
         await asyncio.to_thread(require_both)
     check_closed(cluster)

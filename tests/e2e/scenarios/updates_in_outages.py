@@ -5,9 +5,9 @@ from __future__ import annotations
 import subprocess
 import time
 
-import httpx
 import pytest
 from tests.e2e import operators
+from tests.e2e.anonymous_client import check_closed
 from tests.e2e.cluster import NEXT, until
 from tests.e2e.partitions import cut_off
 from tests.e2e.raftcluster import is_ready
@@ -92,6 +92,4 @@ def test_rollback_keeps_the_release_and_the_required_tls_of_the_previous_update(
     partition_beside_waiting_update(installed, cluster)
     wait_for_rollback(cluster)
     assert (images(cluster), cluster.get()["status"]["version"], tls(cluster)) == ({newer["node"]}, NEXT, "Required")
-    for url in cluster.members().values():
-        response = httpx.put(f"{url}/v1/kv/key", content="plaintext", timeout=10, trust_env=False)
-        assert (response.status_code, response.json()["code"]) == (400, "tls_required")
+    check_closed(cluster)
