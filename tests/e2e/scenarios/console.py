@@ -13,21 +13,19 @@ from dataclasses import dataclass
 
 import pytest
 from playwright.async_api import Locator, Page, expect
-from tests.console.browser import Console, chromium, console_tab
+from tests.console.browser import chromium, console_tab
 from tests.console.data_support import button, save
-from tests.e2e.cluster import until
 from tests.e2e.raftcluster import Found, RaftCluster
 from tests.e2e.shell import Shell
 
 NAME = "viewed"
 HEALTHY = re.compile("^Healthy: tolerates 1 failure")
-READ_TOKEN = f"kubectl get secret {NAME}-client-admin -o jsonpath='{{.data.token}}' | base64 -d"
 RECOVERY_SECONDS = 240
 
 
 @dataclass
 class Forwarding:
-    """A running `kubectl raft console`. `url` is the address that it printed, without the path."""
+    """A running `kubectl raft console`. `url` is the address that it printed, which signs one browser in."""
 
     stderr: pathlib.Path
     url: str = ""
@@ -49,9 +47,8 @@ async def kubectl_raft_console(shell: Shell, directory: pathlib.Path) -> AsyncIt
         )
     try:
         assert process.stdout is not None
-        url = (await process.stdout.readline()).decode().strip()
-        assert url.endswith("/console/"), forwarding.notes()
-        forwarding.url = url.removesuffix("/console/")
+        forwarding.url = (await process.stdout.readline()).decode().strip()
+        assert "/sign-in/" in forwarding.url, forwarding.notes()
         yield forwarding
         process.send_signal(signal.SIGINT)
         assert await process.wait() == 0
@@ -67,13 +64,9 @@ async def kubectl_raft_console(shell: Shell, directory: pathlib.Path) -> AsyncIt
 async def test_console_works_with_tls_and_authentication_while_pods_are_replaced(
     found: Found, tmp_path: pathlib.Path
 ) -> None:
-    cluster = found(NAME, https=True, tls={}, auth={"enabled": True})
+    cluster = found(NAME)
     shell = Shell(cluster.kube, tmp_path)
-    until("the administrator's token exists", lambda: cluster.kube.find("secret", f"{NAME}-client-admin"), 120)
-    token = shell.check(READ_TOKEN)
-    in_pod = f"kubectl exec {NAME}-0 -- env OARLOCK_CLIENT_TOKEN="
-    until("a token is required", lambda: "token" in shell.run(f"{in_pod}wrong oarlock get a").stderr, 120)
-    shell.check(f"{in_pod}$({READ_TOKEN}) oarlock put app/greeting hello")
+    shell.check(f"kubectl exec {NAME}-0 -- oarlock put app/greeting hello")
 
     async with (
         kubectl_raft_console(shell, tmp_path) as forwarding,
@@ -81,7 +74,7 @@ async def test_console_works_with_tls_and_authentication_while_pods_are_replaced
         console_tab(browser) as console,
     ):
         page = console.page
-        await sign_in_after_a_wrong_token(console, forwarding.url, token)
+        await page.goto(forwarding.url)
         await expect_healthy(page)
         await edit_greeting(page, "hello", "edited")
 
@@ -91,16 +84,8 @@ async def test_console_works_with_tls_and_authentication_while_pods_are_replaced
         await replace_the_forwarded_pod(page, cluster, forwarding)
         await edit_greeting(page, "edited", "edited again")
     # Cluster DNS may still return the address of a replaced Pod, so this command does not use the Pod's name.
-    local_get = "OARLOCK_ENDPOINTS=https://localhost:2379 oarlock get app/greeting"
-    assert shell.check(f"{in_pod}$({READ_TOKEN}) {local_get}").strip() == "edited again"
-
-
-async def sign_in_after_a_wrong_token(console: Console, url: str, token: str) -> None:
-    console.allow_statuses(401)
-    page = await console.open(url, token="wrong")
-    await expect(page.get_by_role("dialog", name="Sign in")).to_contain_text("The token was rejected")
-    await expect(page.get_by_role("rowheader")).to_have_count(0)
-    await console.sign_in(token)
+    local_get = f"kubectl exec {NAME}-0 -- oarlock get app/greeting --endpoint https://localhost:2379"
+    assert shell.check(local_get).strip() == "edited again"
 
 
 async def edit_greeting(page: Page, old: str, new: str) -> None:

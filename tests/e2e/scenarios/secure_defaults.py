@@ -80,6 +80,12 @@ def check_secure(cluster: RaftCluster) -> None:
     check_closed(cluster)
 
 
+def check_application_never_crashed(cluster: RaftCluster) -> None:
+    (pod,) = cluster.kube.get("pods", "-l", "app=web")["items"]
+    (container,) = pod["status"]["containerStatuses"]
+    assert (container["restartCount"], container["ready"]) == (0, True), container
+
+
 def create_claim(kube: Kubernetes, name: str) -> Object:
     """Returns a destination on a new PersistentVolumeClaim."""
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "320Mi"}}}
@@ -94,10 +100,8 @@ def test_the_readme_and_the_sample_application_work_at_the_first_attempt(sample:
     shell.check(f"kubectl exec deployment/web -- oarlock put {key} value")
     assert sample.request("GET", f"/v1/kv/{key}").text == "value"
     assert "may not write" in shell.run("kubectl exec deployment/web -- oarlock put greeting other").stderr
-    (pod,) = (one for one in sample.kube.get("pods")["items"] if one["metadata"]["name"].startswith("web-"))
-    assert pod["status"]["containerStatuses"][0]["restartCount"] == 0, shell.run(
-        "kubectl logs deployment/web -p"
-    ).stdout
+    until("the application writes", lambda: sample.request("GET", "/v1/kv/app/heartbeat").is_success, 30)
+    check_application_never_crashed(sample)
 
     spec = sample.get()["spec"]
     assert (spec["tls"]["mode"], spec["auth"]["enabled"]) == ("Required", True)
@@ -215,3 +219,4 @@ def test_the_planned_rotation_fails_no_call(sample: RaftCluster, rotation: Rotat
     mounted = sample.kube.kubectl(*application.in_pod(sample, "cat", f"{CREDENTIALS}/token"), stdin="")
     assert mounted == sample.secret(application.NAME)["token"] != rotation.old_token
     rotation.writer.close()
+    check_application_never_crashed(sample)

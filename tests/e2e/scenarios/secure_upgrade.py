@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from pathlib import Path
 
 import pytest
@@ -49,9 +50,8 @@ def replace_operator(kube: Kubernetes, sources: Path, tag: str, *clusters: RaftC
 
 def record_security(shell: Shell, cluster: RaftCluster) -> None:
     """Runs the manual's command that must precede a rollback of the operator."""
-    blocks = manual.code_blocks(manual.page("run/upgrade.md"), "sh")
-    (command,) = (block for block in blocks if ".status.security" in block)
-    shell.check("set -e\n" + command.replace("three", cluster.name))
+    (command,) = re.findall(r"kubectl patch .*\.status\.security.*", manual.page("run/upgrade.md").replace("\\\n", ""))
+    shell.check(command.replace("three", cluster.name))
 
 
 def measure_startup(kube: Kubernetes, name: str) -> float:
