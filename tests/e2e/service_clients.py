@@ -44,14 +44,14 @@ async def undisturbed_clients(
     RaftUser `user`, or by default the administrator's token, if the cluster has one.
     """
     access, wrapper = await asyncio.to_thread(cluster.access), with_cluster_dns(cluster.kube)
-    token = cluster.secret(user)["token"] if user else access.token
+    login = cluster.secret(user) if user else {"username": "admin", "token": access.token}
     endpoints = [access.url(f"{host}.{cluster.namespace}.svc.cluster.local") for host in hosts or [cluster.name]]
     with tempfile.TemporaryDirectory() as directory:
         settings = workloads.Settings(
             endpoints,
             f"clients/{prefix}",
-            username=cluster.secret(user)["username"] if user else "admin",
-            token=token,
+            username=login["username"],
+            token=login["token"],
             ca_file=access.write_ca(Path(directory)),
             pause_seconds=PAUSE_SECONDS,
             sync_seconds=sync_seconds,

@@ -88,6 +88,7 @@ async def test_upgrade_and_rollback_fail_no_call_and_weaken_nothing(
         cluster.wait_available(120)
         cluster.wait_members(3, 120)
         until("cluster version 5", lambda cluster=cluster: cluster.get()["status"].get("clusterVersion") == 5, 60)
+        cluster.request("GET", "/v1/status")  # This waits until the Service routes requests.
     # The release enables authentication only after the cluster has become available.
     until(
         "a token is required", lambda: secure.access().with_token("").request("GET", "/v1/kv/a").status_code == 401, 60
