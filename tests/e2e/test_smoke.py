@@ -47,10 +47,8 @@ def test_a_write_through_the_service_is_read_from_each_member(three: RaftCluster
 def test_the_sample_requires_tls_and_a_token(three: RaftCluster) -> None:
     check_routes(three)
     check_closed(three)
-    assert (
-        three.kube.kubectl("exec", "-n", three.namespace, "three-0", "--", "oarlock", "get", "greeting").strip()
-        == "hello"
-    )
+    output = three.kube.kubectl("exec", "-n", three.namespace, "three-0", "--", "oarlock", "get", "greeting")
+    assert output.strip() == "hello"
 
 
 @pytest.mark.timeout(900)
