@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from tests.operator.controller.support import erase_records
 import base64
 import json
 
@@ -13,6 +12,7 @@ from tests.operator.controller.support import (
     authority,
     condition_text,
     disruptions,
+    erase_records,
     pods,
     status,
 )
