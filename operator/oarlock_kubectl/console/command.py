@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import re
+import os
 import signal
 import socket
+import tempfile
 import threading
 import webbrowser
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated
 
@@ -17,17 +19,13 @@ import typer
 
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_note, print_result
+from oarlock_kubectl.console.admin_token import find_token
+from oarlock_kubectl.console.relay import Relay
+from oarlock_kubectl.console.sessions import CONSOLE, Sessions
 from oarlock_kubectl.console.tunnel import ClientCertificate, Tunnel, check_cluster
+from oarlock_kubectl.kubectl import Kubectl
 from oarlock_kubectl.observe import find_cluster
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect
-
-HEAD_SECONDS = 60.0
-PIECE_BYTES = 1 << 16
-_LOOPBACK_HOST = re.compile(rb"\r\nhost: *(127\.0\.0\.1|localhost)(:\d+)?\r\n", re.IGNORECASE)
-_WRONG_HOST = (
-    b"HTTP/1.1 403 Forbidden\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n"
-    b"Open the console at the address that kubectl raft console printed.\n"
-)
 
 
 def open_console(
@@ -52,6 +50,9 @@ def open_console(
     verifies the member's certificate, so the browser does not need the cluster's CA. If the member stops, the command
     connects to another member.
 
+    If you may read the Secret NAME-client-admin, the command signs your browser in as the administrator. Otherwise, the
+    console asks for a token. Other users of your computer can use neither that token nor your client certificate.
+
     Examples:
 
       kubectl raft console three
@@ -70,81 +71,48 @@ def open_console(
         raise CommandError(f"cannot listen on port {port}: {e.strerror}; choose a different --port") from None
     tunnel = Tunnel(kubectl, cluster, certificate)
     try:
-        asyncio.run(_serve(listener, tunnel, output, browser=browser))
+        asyncio.run(_serve(listener, kubectl, tunnel, output, browser=browser))
     finally:
         tunnel.close()
         listener.close()
 
 
-async def _serve(listener: socket.socket, tunnel: Tunnel, output: Output, *, browser: bool) -> None:
+async def _serve(listener: socket.socket, kubectl: Kubectl, tunnel: Tunnel, output: Output, *, browser: bool) -> None:
     stopping = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         asyncio.get_running_loop().add_signal_handler(number, stopping.set)
     await tunnel.check_console()
-    server = await asyncio.start_server(Relay(tunnel).serve, sock=listener)
-    url = f"http://127.0.0.1:{listener.getsockname()[1]}/console/"
+    token = "" if tunnel.has_certificate else await find_token(kubectl, tunnel)
+    signs_in, sessions = bool(token) or tunnel.has_certificate, Sessions()
+    server = await asyncio.start_server(Relay(tunnel, sessions, token).serve, sock=listener)
+    origin = f"http://127.0.0.1:{listener.getsockname()[1]}"
+
+    def invite_again() -> None:
+        print_note(f"a browser has signed in. To sign in another browser, open {origin}{sessions.invite(invite_again)}")
+
+    url = origin + (sessions.invite(invite_again) if signs_in else CONSOLE)
     print_result(json.dumps({"url": url}) if output is Output.JSON else url)
+    if signs_in:
+        print_note(f"this address signs in one browser {'as the administrator' if token else 'with your certificate'}")
     print_note("the console is available until you press Ctrl-C")
-    if browser:  # With some browsers, this call returns only when the browser exits.
-        threading.Thread(target=webbrowser.open, args=(url,), daemon=True).start()
-    await stopping.wait()
+    with contextlib.ExitStack() as files:
+        if browser:
+            start = files.enter_context(_redirect_file(origin + sessions.invite(files.close))) if signs_in else url
+            # With some browsers, this call returns only when the browser exits.
+            threading.Thread(target=webbrowser.open, args=(start,), daemon=True).start()
+        await stopping.wait()
     server.close()
 
 
-class Relay:
-    """Copies the bytes of each local browser connection to and from a member.
+@contextlib.contextmanager
+def _redirect_file(url: str) -> Iterator[str]:
+    """Yields the URL of a private file that leads to `url`, because every local user can read a browser's arguments.
 
-    The relay keeps its local port when it switches to a different member, so a page that is open in the browser keeps
-    working. A connection is relayed only if the Host header of its first request names a loopback host. A website that
-    points its own host name at 127.0.0.1 (DNS rebinding) can therefore neither reach the member nor use the relay's
-    client certificate.
+    The file is in the home directory if possible, because a browser from Snap cannot read /tmp or hidden directories.
     """
-
-    def __init__(self, tunnel: Tunnel) -> None:
-        self._tunnel = tunnel
-        self._last_error = ""
-
-    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        try:
-            head = await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), HEAD_SECONDS)
-            if _LOOPBACK_HOST.search(head):
-                await self._relay(head, reader, writer)
-            else:
-                writer.write(_WRONG_HOST)
-        except CommandError as e:
-            if str(e) != self._last_error:  # The page reconnects every second.
-                print_note(str(e))
-            self._last_error = str(e)
-        except (OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
-            pass  # The client sent no request.
-        except asyncio.CancelledError:
-            pass  # The command is exiting, and Python 3.11 logs a traceback for a canceled connection handler.
-        finally:
-            writer.close()
-
-    async def _relay(self, head: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        member = await self._tunnel.connect()
-        self._last_error = ""
-        member.writer.write(head)
-        requests = asyncio.create_task(_copy(reader, member.writer))
-        responses = asyncio.create_task(_copy(member.reader, writer))
-        try:
-            await asyncio.wait((requests, responses), return_when=asyncio.FIRST_COMPLETED)
-            # kubectl accepts a connection even if the Pod is gone, and then closes it without a response.
-            if responses.done() and not requests.done() and not responses.result():
-                self._tunnel.abandon(member.route)
-        finally:
-            requests.cancel()
-            responses.cancel()
-            member.writer.close()
-
-
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
-    """Copies bytes until either side closes. Returns True if any bytes were read."""
-    has_read = False
-    with contextlib.suppress(OSError):
-        while piece := await reader.read(PIECE_BYTES):
-            has_read = True
-            writer.write(piece)
-            await writer.drain()
-    return has_read
+    home = os.path.expanduser("~")
+    directory = home if os.access(home, os.W_OK) else None
+    with tempfile.NamedTemporaryFile("w", dir=directory, prefix="oarlock-console-", suffix=".html") as file:
+        file.write(f'<!doctype html><title>Oarlock</title><meta http-equiv="refresh" content="0; url={url}">\n')
+        file.flush()
+        yield Path(file.name).as_uri()

@@ -1,103 +1,33 @@
-"""Tests `kubectl raft console` with real members. A script in PATH replaces kubectl and the browser.
-
-The script's `port-forward` reports a member's own client port, so the command connects directly to that member.
-"""
+"""Tests `kubectl raft console` with real members. tests/console/test_kubectl.py adds a real browser."""
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import json
-import os
 import pathlib
-import sys
-from collections.abc import AsyncIterator
-from typing import Any
+import stat
 
 import httpx
 import pytest
 from tests.support.client_certificates import new_ca
-from tests.support.process_cluster import ProcessCluster, cluster
-
-from oarlock_operator import names
-
-KUBECTL = """#!/bin/sh
-cd "$(dirname "$0")"
-case "$*" in
-  port-forward*) for word; do case $word in pod/*) pod=${word#pod/};; esac; done
-    echo $$ >> forwards; echo "Forwarding from 127.0.0.1:$(cat "$pod.port") -> 2379"; exec sleep 300;;
-  get*raftclusters*) cat cluster.json;;
-  get*pods*) cat pods.json;;
-  get*configmaps*) cat ca.json;;
-  http:*) echo "$1" > opening && mv opening opened;;
-esac
-"""
+from tests.support.kubectl_console import Plugin, default_cluster
+from tests.support.process_cluster import cluster
 
 
-class Plugin:
-    """Runs the plugin for a RaftCluster named `demo`, whose Pods are the members of `running`."""
-
-    def __init__(self, root: pathlib.Path, running: ProcessCluster, spec: dict[str, Any], ca: str = "") -> None:
-        self.root = root
-        (root / "kubectl").write_text(KUBECTL)
-        (root / "kubectl").chmod(0o755)
-        annotations = {names.TLS_ANNOTATION: "Required"} if "tls" in spec else {}
-        pods = [
-            {"metadata": {"name": name, "annotations": annotations}, "status": {"phase": "Running"}}
-            for name in running.members
-        ]
-        self.write("cluster", {"metadata": {"name": "demo", "namespace": "prod"}, "spec": spec})
-        self.write("pods", {"items": pods})
-        self.write("ca", {"data": {"ca.crt": ca}})
-        for name, member in running.members.items():
-            (root / f"{name}.port").write_text(str(member.ports[0]))
-
-    def write(self, name: str, content: object) -> None:
-        (self.root / f"{name}.json").write_text(json.dumps(content))
-
-    async def _start(self, *options: object) -> asyncio.subprocess.Process:
-        environment = {**os.environ, "PATH": f"{self.root}:{os.environ['PATH']}", "BROWSER": f"{self.root}/kubectl"}
-        command = [sys.executable, "-m", "oarlock_kubectl", "console", "demo", *map(str, options)]
-        pipe = asyncio.subprocess.PIPE
-        return await asyncio.create_subprocess_exec(*command, env=environment, stdout=pipe, stderr=pipe)
-
-    async def failure(self, *options: object) -> str:
-        process = await self._start(*options)
-        try:
-            output, errors = await asyncio.wait_for(process.communicate(), 120)
-        finally:
-            with contextlib.suppress(ProcessLookupError):
-                process.terminate()
-        assert (process.returncode, output) == (1, b""), errors
-        return errors.decode()
-
-    @contextlib.asynccontextmanager
-    async def serving(self, *options: object) -> AsyncIterator[httpx.AsyncClient]:
-        """Yields a client for the printed address. At the end, checks that the plugin stops its port forwards."""
-        process = await self._start(*options)
-        try:
-            url = (await process.stdout.readline()).decode().strip()
-            assert url, await process.stderr.read()
-            async with httpx.AsyncClient(base_url=url.removesuffix("/console/"), trust_env=False, timeout=60) as client:
-                yield client
-        finally:
-            with contextlib.suppress(ProcessLookupError):
-                process.terminate()
-            _, errors = await process.communicate()
-        assert process.returncode == 0, errors
-        assert b"Traceback" not in errors
-        for pid in (self.root / "forwards").read_text().split():
-            with pytest.raises(ProcessLookupError):
-                os.kill(int(pid), 0)
+async def sign_in(client: httpx.AsyncClient, url: str) -> str:
+    """Returns the path of the new session. The client keeps the cookie."""
+    response = await client.get(url)
+    assert response.status_code == 303
+    return response.headers["location"].removesuffix("/console/")
 
 
 @pytest.mark.slow
 async def test_the_address_stays_valid_when_the_member_stops(tmp_path: pathlib.Path) -> None:
-    async with cluster(tmp_path, "demo-0", "demo-1") as running, Plugin(tmp_path, running, {}).serving() as client:
-        async with asyncio.timeout(60):
-            while not (tmp_path / "opened").exists():  # noqa: ASYNC110
-                await asyncio.sleep(0.05)
-        assert (await client.get((tmp_path / "opened").read_text().strip())).text.startswith("<!doctype html>")
+    async with (
+        cluster(tmp_path, "demo-0", "demo-1") as running,
+        (plugin := Plugin(tmp_path, running, {})).serving() as client,
+    ):
+        assert await plugin.opened() == plugin.url == str(client.base_url.join("/console/"))
+        assert (await client.get(plugin.url)).text.startswith("<!doctype html>")
         assert (await client.get("/v1/status")).json()["node_id"].startswith("demo-0")
         async with httpx.AsyncClient(trust_env=False, timeout=60) as other_site:
             rebound = await other_site.get(client.base_url.join("/v1/status"), headers={"host": "other.test"})
@@ -110,6 +40,54 @@ async def test_the_address_stays_valid_when_the_member_stops(tmp_path: pathlib.P
                 status = (await client.get("/v1/status")).json()
         assert status is not None
         assert status["node_id"].startswith("demo-1")
+
+
+@pytest.mark.slow
+async def test_only_the_signed_in_browser_gets_the_administrator_token(tmp_path: pathlib.Path) -> None:
+    async with default_cluster(tmp_path) as plugin, plugin.serving() as client:
+        start_page = pathlib.Path(httpx.URL(await plugin.opened()).path)
+        assert (start_page.parent, stat.S_IMODE(start_page.stat().st_mode)) == (tmp_path, 0o600)  # noqa: ASYNC240
+        assert (await client.get("/v1/kv/k")).status_code == 401
+
+        session, value = await sign_in(client, plugin.url), b"GET / HTTP/1.1\r\n\r\n" * 10_000
+        assert (await client.put(f"{session}/v1/kv/k", content=value)).status_code == 201
+        assert (await client.get(f"{session}/v1/kv/k")).content == value
+        assert (await client.get("/v1/kv/k")).status_code == 401, "on the same connection"
+        settings = [(await client.get(f"{path}/console/settings.json")).json() for path in (session, "")]
+        assert [one["needs_token"] for one in settings] == [False, True]
+        for header in ({"origin": "http://127.0.0.1:1"}, {"sec-fetch-site": "same-site"}, {"host": "other.test"}):
+            assert (await client.get(f"{session}/v1/kv/k", headers=header)).status_code == 403
+        assert (await client.get(f"{session}/v1/kv/k", headers={"authorization": "Bearer own"})).status_code == 401
+
+        async with httpx.AsyncClient(base_url=client.base_url, trust_env=False, timeout=60) as other_user:
+            for path in (plugin.url, f"{session}/v1/kv/k", "/sign-in/guess/console/", "/session/guess/v1/kv/k"):
+                assert "not signed in" in (await other_user.get(path)).text
+            guess = {"cookie": "oarlock-session=guess"}
+            assert (await other_user.get(f"{session}/v1/kv/k", headers=guess)).status_code == 403
+    assert "To sign in another browser, open http://127.0.0.1" in plugin.notes
+    assert plugin.token not in plugin.notes + plugin.url
+
+
+@pytest.mark.long
+async def test_the_console_asks_for_a_token_if_the_secret_cannot_be_used(tmp_path: pathlib.Path) -> None:
+    async def read_notes() -> str:
+        async with plugin.serving("--no-browser") as client:
+            assert plugin.url == str(client.base_url.join("/console/"))
+            assert (await client.get("/console/settings.json")).json()["needs_token"]
+            assert (await client.get("/v1/status")).status_code == 401
+            assert (await client.get("/v1/status", headers={"authorization": f"Bearer {token}"})).status_code == 200
+        return plugin.notes
+
+    async with default_cluster(tmp_path) as plugin:
+        token = plugin.token
+        plugin.store_token(f"{token}x")
+        assert "the members reject the token in the Secret demo-client-admin" in await read_notes()
+        plugin.store_token("\n")
+        assert "demo-client-admin cannot be used: the token is empty" in await read_notes()
+        (tmp_path / "secret.json").write_text("")
+        assert "demo-client-admin cannot be used: it does not exist" in await read_notes()
+        plugin.forbid_secrets()
+        assert "you may not get secrets" in await read_notes()
 
 
 @pytest.mark.long
@@ -126,9 +104,12 @@ async def test_tls_is_verified_and_a_client_certificate_is_presented(tmp_path: p
 
         web = clients.issue("web", ["client.test"])
         async with plugin.serving("--no-browser", "--cert-file", web.certificate, "--key-file", web.key) as client:
-            own_page = {"origin": str(client.base_url)}
-            assert (await client.put("/v1/kv/k", headers=own_page)).status_code == 201
-            assert (await client.put("/v1/kv/k", headers={"origin": "http://other.test"})).status_code == 403
+            session, own_page = await sign_in(client, plugin.url), {"origin": str(client.base_url).rstrip("/")}
+            assert (await client.put(f"{session}/v1/kv/k", headers=own_page)).status_code == 201
+            assert (await client.put(f"{session}/v1/kv/k", headers={"origin": "http://other.test"})).status_code == 403
+            # These requests share a connection, on which only the session may use the certificate.
+            paths = (f"{session}/v1/kv/k", "/v1/kv/k", f"{session}/v1/kv/k")
+            assert [(await client.get(path)).status_code for path in paths] == [200, 403, 200]
         assert not (tmp_path / "opened").exists()
 
 
