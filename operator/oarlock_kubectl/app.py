@@ -37,7 +37,7 @@ from oarlock.wire.machine_summary import describe_machine
 from oarlock_kubectl.console.command import open_console
 from oarlock_kubectl.create_backup import backup
 from oarlock_kubectl.doctor.finding import Finding
-from oarlock_kubectl.doctor.report import examine
+from oarlock_kubectl.doctor.report import examine, list_warnings
 from oarlock_kubectl.global_flags import HELP, RootWithGlobalFlags
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
 from oarlock_kubectl.list_backups import backups
@@ -319,7 +319,8 @@ def doctor(
 ) -> None:
     """Diagnose a cluster, and suggest commands for each problem that is found.
 
-    The command changes nothing. It exits with code 1 if it finds a problem.
+    The command changes nothing. It exits with code 1 if it finds a problem. A cluster without TLS or authentication
+    gets only a warning, unless its spec opts out.
 
     Example:
 
@@ -327,14 +328,13 @@ def doctor(
     """
     observed = observe_cluster(connect(namespace, context, kubeconfig), name, with_surroundings=True)
     findings, unseen = examine(observed), sorted(set(observed.denied.values()))
+    warnings = list_warnings(observed)
     if output is Output.JSON:
-        print_result(
-            json.dumps(
-                {"name": observed.name, "findings": [asdict(finding) for finding in findings], "missing_rights": unseen}
-            )
-        )
+        found = {"findings": list(map(asdict, findings)), "warnings": list(map(asdict, warnings))}
+        print_result(json.dumps({"name": observed.name, **found, "missing_rights": unseen}))
     else:
-        print_result("\n\n".join(map(_format_finding, findings)) or f"{observed.name}: no problems were found")
+        blocks = list(map(_format_finding, findings)) or [f"{observed.name}: no problems were found"]
+        print_result("\n\n".join([*blocks, *(f"warning: {_format_finding(warning)}" for warning in warnings)]))
         if machine := find_machine(observed):
             print_note(f"state machine: {describe_machine(machine)}")
         for denial in unseen:

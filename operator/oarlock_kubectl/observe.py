@@ -23,6 +23,7 @@ from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, OutsideNamespace, explain_pod_absence, is_ready
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
+from oarlock_operator.api.security import effective_spec
 from oarlock_operator.state.timing import timing_of_pod
 
 Result = TypeVar("Result")
@@ -54,7 +55,7 @@ def observe_cluster(kubectl: Kubectl, name: str | None, *, with_surroundings: bo
     outside = OutsideNamespace()
     if rest:
         outside, more = rest[0]
-        others = set((cluster["spec"].get("auth") or {}).get("userNamespaces") or ()) - {
+        others = set(effective_spec(cluster).get("auth", {}).get("userNamespaces", ())) - {
             cluster["metadata"]["namespace"]
         }
         elsewhere = [_read_dependents(kubectl, [names.USER_PLURAL], "-n", namespace) for namespace in sorted(others)]

@@ -12,6 +12,7 @@ from rich.tree import Tree
 from oarlock.base.stdio import printable
 from oarlock.wire.admin_models import Role
 from oarlock.wire.machine_summary import MachineSummary, describe_machine, summarize_machine
+from oarlock_kubectl.doctor.report import UNPROTECTED
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, count_lag, explain_pod_absence
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
@@ -174,6 +175,8 @@ def render_tree(observed: ObservedCluster) -> Tree:
         if condition["type"] in ("Reconciling", "Stalled") and condition["status"] == "False":
             continue
         colour = COLORS.get(condition["type"], {}).get(condition["status"], "")
+        if condition["type"] == "Secure" and condition["reason"] in UNPROTECTED:
+            colour = "yellow"
         line = Text(printable(f"{condition['type']} {condition['status']} "), style=colour)
         conditions.add(
             line.append(printable(f"{condition['reason']}: {condition['message']}"), style="default not bold")

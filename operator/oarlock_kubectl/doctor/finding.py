@@ -8,6 +8,8 @@ from oarlock.cluster.problems import Problem
 from oarlock.wire.health_rules import Symptom
 from oarlock_kubectl.observed_state import ObservedCluster
 
+SECURING_GUIDE = "docs/run/security.md#secure-an-existing-cluster"
+
 
 @dataclass(frozen=True, slots=True)
 class Finding:

@@ -25,6 +25,7 @@ from oarlock_kubectl.doctor.remedies import suggest_replacement
 from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, explain_pod_absence, is_ready
 from oarlock_operator import names
+from oarlock_operator.api.security import effective_spec
 from oarlock_operator.api.status import BLOCKED, BLOCKED_BY_DISK, PROCESS_BLOCKED
 from oarlock_operator.remedies import format_expansion_command
 from oarlock_operator.state.disk_evidence import (
@@ -293,9 +294,8 @@ def check_certificates(observed: ObservedCluster) -> Iterator[Finding]:
     soon = {pod: end for pod, end in expiry_times.items() if end - observed.now < EXPIRY_WARNING}
     if soon:
         first = min(soon.values())
-        secret = ((observed.cluster["spec"].get("tls") or {}).get("secretName")) or names.certificate_secret(
-            observed.name
-        )
+        tls = effective_spec(observed.cluster).get("tls", {})
+        secret = tls.get("secretName") or names.certificate_secret(observed.name)
         yield finding_for(
             problems.CERTIFICATE_EXPIRES,
             f"The certificate of {', '.join(sorted(soon))} "

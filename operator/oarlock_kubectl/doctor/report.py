@@ -13,7 +13,7 @@ from oarlock_kubectl.doctor import (
     operator_checks,
     zone_checks,
 )
-from oarlock_kubectl.doctor.finding import Finding
+from oarlock_kubectl.doctor.finding import SECURING_GUIDE, Finding, format_kubectl
 from oarlock_kubectl.doctor.remedies import read_progress, suggest_remedies
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator.api.archive import ARCHIVING
@@ -72,6 +72,9 @@ NEEDS_HELP = (
 )
 """If the Progressing condition has one of these reasons, a user must act, even though the condition is True."""
 
+UNPROTECTED = {"Open": "serves clients that have no credential", "Plaintext": "serves clients without TLS"}
+"""Describes the reasons of the condition Secure for a protection that is missing although nobody has opted out."""
+
 FINDINGS_BY_REASON: dict[str, tuple[str, ...]] = {
     **{reason: problem.findings for problem in CATALOG for reason in problem.reasons},
     **{reason: (reason,) for reason in ("AuthLeftEnabled", "VolumesRestored", "DataLost", "QuorumLost")},
@@ -103,6 +106,16 @@ def examine(observed: ObservedCluster) -> list[Finding]:
     findings += _check_conditions(observed, codes)
     findings.sort(key=lambda finding: finding.code == "NotAsked")
     return [*findings, *(finding for check in DEPENDENT_CHECKS for finding in check(observed))]
+
+
+def list_warnings(observed: ObservedCluster) -> list[Finding]:
+    """Returns the findings that do not affect the exit code, so that scripts still pass for an open cluster."""
+    condition = observed.condition("Secure")
+    if condition is None or condition.reason not in UNPROTECTED:
+        return []
+    what = f"{observed.name} {UNPROTECTED[condition.reason]}."
+    edit = format_kubectl(observed, f"edit raft/{observed.name}  # or change the Helm values")
+    return [Finding(condition.reason, what, condition.message, (edit,), SECURING_GUIDE)]
 
 
 def _is_hibernated(observed: ObservedCluster) -> bool:
@@ -164,4 +177,4 @@ def _reports_problem(condition: Condition) -> bool:
         return condition.reason in NEEDS_HELP or (
             condition.status == "False" and condition.reason not in ("Idle", "Paused", "Hibernated")
         )
-    return condition.status == "True" and condition.type not in ("Reconciling", ARCHIVING)
+    return condition.status == "True" and condition.type not in ("Reconciling", "Secure", ARCHIVING)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from dataclasses import replace
 from typing import Any
@@ -9,7 +10,9 @@ from typing import Any
 import pytest
 from tests.operator.kubectl.support import GOOD, STALE, changed, condition, dependent, drawn, having, stamp
 from tests.support import manual
+from typer.testing import CliRunner
 
+from oarlock_kubectl import app as commands
 from oarlock_kubectl.doctor.report import examine
 from oarlock_kubectl.kubectl import Kubectl, KubectlResult
 from oarlock_kubectl.observe import DEPENDENTS, _read_dependents
@@ -38,6 +41,31 @@ def documented(section: str, status: str) -> set[str]:
 def test_every_documented_fault_of_a_cluster_is_a_finding(type_: str, status: str) -> None:
     for reason in documented(type_, status):
         assert codes(changed(status={"conditions": [condition(type_, status, reason)]})) == [reason]
+
+
+@pytest.mark.parametrize(
+    ("status", "reason", "warns"),
+    [
+        ("False", "Open", True),
+        ("False", "Plaintext", True),
+        ("False", "OptedOut", False),
+        ("False", "Securing", False),
+        ("True", "Secured", False),
+        ("Unknown", "NoLeaderYet", False),
+    ],
+)
+def test_unprotected_cluster_gets_a_warning_that_does_not_fail_the_doctor(
+    status: str, reason: str, warns: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    seen = changed(status={"conditions": [*GOOD, condition("Secure", status, reason)]})
+    monkeypatch.setattr(commands, "connect", lambda *_: None)
+    monkeypatch.setattr(commands, "observe_cluster", lambda *_, **__: seen)
+    text, data = (CliRunner().invoke(commands.app, ["doctor", *options]) for options in ([], ["-o", "json"]))
+    assert (text.exit_code, data.exit_code) == (0, 0)
+    assert ("warning: demo serves clients" in text.stdout) == ("secure-an-existing-cluster" in text.stdout) == warns
+    report = json.loads(data.stdout)
+    assert (report["findings"], [one["code"] for one in report["warnings"]]) == ([], [reason] * warns)
+    assert f"Secure {status} {reason}" in drawn(seen)
 
 
 @pytest.mark.parametrize(
