@@ -221,6 +221,22 @@ def test_restore_in_place_keeps_the_field_managers(site: Site, tool: str) -> Non
     assert_values_can_be_removed(site, tool)
 
 
+@pytest.mark.parametrize("tool", ["helm", "kubectl apply", "kubectl apply --server-side"])
+def test_restored_open_cluster_stays_open_until_its_owner_secures_it(site: Site, tool: str) -> None:
+    def read_settings() -> tuple[str, bool]:
+        (cluster,) = site.items(names.PLURAL)
+        return cluster["spec"]["tls"]["mode"], cluster["spec"]["auth"]["enabled"]
+
+    site.reinstates_managers = True
+    put(site.root / "claim/raft", entry(4, f"{site.namespace}/three", access_rights=False))
+    deploy(site, tool, {"minReadySeconds": 7}, {})
+    assert site.raft(IN_PLACE.replace("/02", "/04")).returncode == 0
+    deploy(site, tool, {"minReadySeconds": 8}, {})
+    assert read_settings() == ("Off", False)
+    deploy(site, tool, {"tls": {"mode": "Required"}, "auth": {"enabled": True}}, {})
+    assert read_settings() == ("Required", True)
+
+
 async def test_operator_reinstates_the_field_managers_after_an_interrupted_restore(site: Site, real: Port) -> None:
     deploy(site, "helm", REMOVED_LATER, {"team": "a"})
     site.shell.check(f"kubectl scale raft/three --replicas=5 -n {site.namespace}")

@@ -68,3 +68,4 @@ class Extracted(_Model):
     keys: int = 0
     content_hash: str = ""
     highest_revision: int = 0  # the highest revision in the whole archive
+    access_rights: bool | None = None  # whether clients needed a token; earlier releases do not report it

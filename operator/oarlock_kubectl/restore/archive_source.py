@@ -99,7 +99,7 @@ def resolve_point(
             text = "the point was removed from the archive while this command was running; nothing was deleted"
             raise CommandError(text, reason="not_restorable")
 
-    note = _read_note(rehearsal.listing, point.timeline)
+    note = _read_note(rehearsal.listing, point.timeline).model_copy(update={"access_rights": point.access_rights})
     description = (
         f"{format_location(Destination.model_validate(restore))}, the archive of "
         f"{rehearsal.listing.owner.partition('@')[0] or 'an unnamed cluster'}: revision {point.revision} at "

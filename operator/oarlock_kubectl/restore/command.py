@@ -27,6 +27,7 @@ from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOp
 from oarlock_kubectl.recover import RecoveryTracker
 from oarlock_kubectl.restore import archive_source
 from oarlock_kubectl.restore.replacement import create_cluster, read_objects
+from oarlock_kubectl.restore.security import read_authentication
 from oarlock_kubectl.restore.source import (
     resolve_latest,
     resolve_location,
@@ -35,8 +36,10 @@ from oarlock_kubectl.restore.source import (
 )
 from oarlock_kubectl.restore.spec import build_cluster_manifest, build_revision_fields, read_requested_jump
 from oarlock_kubectl.store_options import parse_location
+from oarlock_operator import names
 from oarlock_operator.api.archive import ARCHIVING, HARMLESS_REASONS
 from oarlock_operator.api.base import ReadOnlyManifest
+from oarlock_operator.api.security import Security, parse_records
 from oarlock_operator.api.status import RestoreStatus, Status, serves_reads
 from oarlock_operator.planner.saved_field_managers import CREATOR, RESTORER, build_managers_patch
 
@@ -111,6 +114,9 @@ def restore(
     the new cluster gets the spec that is recorded in the backup. An archive is first replayed in a temporary Pod, so
     nothing is deleted unless the point can be restored.
 
+    A restore under the original's name keeps its TLS and authentication, so an open cluster stays open. A copy requires
+    both, unless the original's spec opts out.
+
     Examples:
 
       kubectl raft restore three --time '10m ago'
@@ -162,8 +168,11 @@ def restore(
     if not originals and backup is not None and backup_manifest is None:
         originals = read_objects(kubectl, CLUSTERS, backup.cluster)
         backup_manifest = None if originals else try_manifest(lister, desired)
+    elif old and backup is not None and backup_manifest is None and read_authentication(old[0]) is None:
+        backup_manifest = try_manifest(lister, desired)
     desired |= build_revision_fields(jump, name, old, backup)
-    manifest, notes = build_cluster_manifest(name, desired, originals[0] if originals else None, backup_manifest)
+    original, records = originals[0] if originals else None, [] if old else _read_volume_records(kubectl, name)
+    manifest, notes = build_cluster_manifest(name, desired, original, backup_manifest, records)
     if "minRevision" in desired:
         notes.append(f"the new cluster will start above revision {desired['minRevision']}")
     if backup is not None and backup.unchecked:
@@ -177,6 +186,10 @@ def restore(
         print_result(json.dumps(manifest, indent=2))
     else:
         _follow_restore(kubectl, create_cluster(kubectl, manifest, old, backup=backup, yes=yes, end=end), end, output)
+
+
+def _read_volume_records(kubectl: Kubectl, name: str) -> list[Security]:
+    return parse_records(kubectl.get("persistentvolumeclaims", "-l", f"{names.CLUSTER_LABEL}={name}").items)
 
 
 def _find_archive(

@@ -27,6 +27,7 @@ from oarlock_kubectl.restore.source import (
 )
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
+from oarlock_operator.api.security import effective_spec
 from oarlock_operator.api.status import Condition, Status, serves_reads
 
 PAUSE_SECONDS = 2.0
@@ -137,7 +138,7 @@ def _keep_ca(kubectl: Kubectl, old: ReadOnlyManifest) -> None:
 
     Without that Secret, the restored cluster would get a new CA, which the existing clients do not trust.
     """
-    name, spec = old["metadata"]["name"], old["spec"]
+    name, spec = old["metadata"]["name"], effective_spec(old)
     if spec.get("tls") is None or spec.get("storage", {}).get("retention", {}).get("whenDeleted") != "Delete":
         return
     patch = json.dumps({"spec": {"storage": {"retention": {"whenDeleted": "Retain"}}}})

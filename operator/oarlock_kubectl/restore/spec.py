@@ -10,10 +10,12 @@ from typing import Any
 
 from oarlock.base.stdio import printable
 from oarlock.cluster.revision_jump import RevisionJump
+from oarlock_kubectl.restore import security
 from oarlock_kubectl.restore.source import VerifiedBackup
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.common_metadata import read_common, with_common
+from oarlock_operator.api.security import Security, effective_spec
 from oarlock_operator.api.spec import RECORDED_FIELDS
 from oarlock_operator.api.status import Status
 from oarlock_operator.backups.job_protocol import ArchiveNote, BackupManifest
@@ -30,42 +32,49 @@ def build_cluster_manifest(
     desired: Mapping[str, Any],
     original: ReadOnlyManifest | None,
     backup_manifest: BackupManifest | ArchiveNote | None,
+    records: Sequence[Security] = (),
 ) -> tuple[dict[str, Any], list[str]]:
     """Returns the manifest for the new RaftCluster, together with a list of notes for the user.
 
     The spec is copied from `original`, which is either the RaftCluster to be replaced or the RaftCluster that was
-    backed up. If `original` is None, the spec comes from the backup's manifest.
+    backed up. If `original` is None, the spec comes from the backup's manifest. `records` are the protections on
+    the volumes that a deleted RaftCluster with this name has left.
     """
     meta: dict[str, Any] = {"name": name}
+    authenticates = backup_manifest.access_rights if backup_manifest is not None else None
     if original is not None and original["metadata"]["name"] == name:
         before = original["metadata"]
         annotations = {key: value for key, value in (before.get("annotations") or {}).items() if names.GROUP not in key}
         meta |= {"labels": before.get("labels") or {}, "annotations": annotations}
         meta["annotations"] = save_managers(before, meta)
-        spec, notes = {key: value for key, value in original["spec"].items() if key != "hibernated"}, list[str]()
+        spec = {key: value for key, value in effective_spec(original).items() if key != "hibernated"}
+        reported = security.read_authentication(original)
+        spec, notes = security.keep_settings(spec, authenticates if reported is None else reported)
     elif original is not None:
-        spec, notes = _copy_spec(original["spec"])
+        spec, notes = _copy_spec(effective_spec(original), records)
     elif backup_manifest is not None and backup_manifest.spec is not None:
-        spec, notes = _rebuild_spec(backup_manifest.spec, copy=backup_manifest.cluster != name)
+        spec, omitted = rebuild_spec(backup_manifest.spec)
+        if backup_manifest.cluster == name:
+            spec, notes = security.keep_settings(security.add_protections(spec, records), authenticates)
+        else:
+            spec, notes = _copy_spec(spec, records)
+        notes = [*_describe_recorded_spec(spec, omitted), *notes]
     else:
-        spec = {"auth": {}} if backup_manifest is not None and backup_manifest.access_rights else {}
+        spec = security.add_protections({}, records)
         notes = [
-            "the spec of the original cluster is unknown, so the new cluster has the default image, the default volume "
-            "size, and no TLS. To use a different spec, edit the output of --dry-run and pass it to kubectl create"
+            "the spec of the original cluster is unknown, so the new cluster has the default image and volume size, "
+            "and requires TLS and tokens. To use a different spec, edit the output of --dry-run and pass it to "
+            "kubectl create"
         ]
     if sidecars := spec.get("pod", {}).get("extraContainers"):
         listed = ", ".join(f"{sidecar['name']} ({sidecar['image']})" for sidecar in sidecars)
         notes.append(printable(f"the members' Pods also run these containers: {listed}"))
-    if "auth" not in spec and (backup_manifest is None or backup_manifest.access_rights is not False):
-        notes.append(
-            "if authentication is enabled in the backup, it stays enabled: set spec.auth to get a client token"
-        )
     spec["bootstrap"] = {"restore": dict(desired)}
     meta = with_common(meta, read_common(spec))
     return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": spec}, notes
 
 
-def _copy_spec(original: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
+def _copy_spec(original: Mapping[str, Any], records: Sequence[Security]) -> tuple[dict[str, Any], list[str]]:
     spec = {key: value for key, value in original.items() if key in RECORDED_FIELDS}
     for section, fields in NOT_FOR_A_COPY.items():
         if section in spec:
@@ -76,22 +85,15 @@ def _copy_spec(original: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
     notes = []
     if spec.pop("archive", None):
         notes.append("the copy is not archived: to archive it, set spec.archive with a different location")
-    if "tls" in spec and spec["tls"].get("mode") != "Off":
-        notes.append("the copy uses TLS, with a new CA and certificate that the operator issues")
-    if "auth" in spec:
-        notes.append(
-            "the copy has spec.auth, so it gets its own client token. Its RaftUsers must be created separately"
-        )
-    return spec, notes
+    spec = security.add_protections(spec, records)
+    return spec, [*notes, *security.describe_copy(spec)]
 
 
-def _rebuild_spec(recorded: Mapping[str, Any], *, copy: bool) -> tuple[dict[str, Any], list[str]]:
-    spec, omitted = rebuild_spec(recorded)
-    spec, notes = _copy_spec(spec) if copy else (spec, [])
+def _describe_recorded_spec(spec: Mapping[str, Any], omitted: Sequence[str]) -> list[str]:
     storage = spec.get("storage", {})
     size = " with the storage class ".join(filter(None, (storage.get("size"), storage.get("storageClassName"))))
     image = f"the image {spec['image']}" if "image" in spec else "the default image"
-    notes.insert(0, f"the spec comes from the backup: {spec.get('replicas')} members, {image}, volumes of {size}")
+    notes = [f"the spec comes from the backup: {spec.get('replicas')} members, {image}, volumes of {size}"]
     if secret := spec.get("tls", {}).get("secretName"):
         notes.append(f"the members need the TLS Secret {secret}, which is not in the backup")
     if "archive" in spec:
@@ -104,7 +106,7 @@ def _rebuild_spec(recorded: Mapping[str, Any], *, copy: bool) -> tuple[dict[str,
             "the backup does not record the values of these environment variables, so set them again: "
             f"{', '.join(omitted)}"
         )
-    return spec, notes
+    return notes
 
 
 def read_requested_jump(cluster: ReadOnlyManifest) -> RevisionJump:

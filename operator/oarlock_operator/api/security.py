@@ -7,8 +7,13 @@ record can never turn a protection off. See safety rule 64 (secure defaults).
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from contextlib import suppress
 from typing import TypeVar
 
+from pydantic import ValidationError
+
+from .. import names
 from .base import Manifest, Model, ReadOnlyManifest
 from .network_policy import NetworkPolicySettings
 from .spec import Auth, Spec, Tls
@@ -67,6 +72,16 @@ def list_filled_fields(stated: Security, effective: Security) -> list[str]:
     for name, section in effective.to_manifest().items():
         paths += [f"{name}.{key}" for key in section if key not in sections[name]] if name in sections else [name]
     return [f"spec.{path}" for path in paths]
+
+
+def parse_records(claims: Iterable[ReadOnlyManifest]) -> list[Security]:
+    """Returns the distinct protections that these PVCs record."""
+    annotations = (claim.get("metadata", {}).get("annotations", {}) for claim in claims)
+    records = []
+    for text in dict.fromkeys(found.get(names.SECURITY_ANNOTATION, "") for found in annotations):
+        with suppress(ValidationError):  # The annotation is missing, or someone has edited it by hand.
+            records.append(Security.model_validate_json(text))
+    return records
 
 
 def effective_spec(cluster: ReadOnlyManifest) -> Manifest:

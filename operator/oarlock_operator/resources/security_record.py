@@ -9,13 +9,10 @@ record to stay enabled, because that is replicated state. See safety rule 64 (se
 from __future__ import annotations
 
 import json
-from contextlib import suppress
 from dataclasses import replace
 
-from pydantic import ValidationError
-
 from .. import names
-from ..api.security import Security, select_protections
+from ..api.security import Security, parse_records, select_protections
 from ..api.spec import Tls
 from ..state.observed import Cluster, ObservedState, Volume
 from .common import is_orphaned, is_owned
@@ -51,12 +48,7 @@ def require_tls(world: ObservedState) -> ObservedState:
 
 
 def _read_records(world: ObservedState) -> list[Security]:
-    annotations = (volume.manifest.get("metadata", {}).get("annotations", {}) for volume in _list_own_volumes(world))
-    records = []
-    for text in dict.fromkeys(found.get(names.SECURITY_ANNOTATION, "") for found in annotations):
-        with suppress(ValidationError):  # The annotation is missing, or someone has edited it by hand.
-            records.append(Security.model_validate_json(text))
-    return records
+    return parse_records(volume.manifest for volume in _list_own_volumes(world))
 
 
 def _list_own_volumes(world: ObservedState) -> list[Volume]:

@@ -204,8 +204,7 @@ def test_a_copy_keeps_tls_and_auth_but_not_the_originals_certificate(original: s
 def test_restore_warns_if_the_backup_has_no_recorded_spec() -> None:
     made, notes = build_cluster_manifest("three", {}, None, entry(1).taken)
     assert list(made["spec"]) == ["bootstrap"]
-    assert "no TLS" in notes[0]
-    assert "set spec.auth" in notes[1]
+    assert "requires TLS and tokens" in notes[0]
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import tempfile
 from typing import Any
 
 import pytest
-from tests.operator.kubectl.support import AVAILABLE
+from tests.operator.kubectl.support import AVAILABLE, entry
 from typer.testing import CliRunner, Result
 
 from oarlock.cli.output import CommandError
@@ -241,14 +241,35 @@ def test_a_restore_in_place_keeps_the_ca(monkeypatch: pytest.MonkeyPatch, observ
     monkeypatch.setattr(replacement, "OPERATOR_SECONDS", 5.0 * observed)
     there = Namespace("three", claims=("data-three-0",))
     old = there.clusters["three"]
-    old["spec"] = {"tls": {}, "storage": {"retention": {"whenDeleted": "Delete"}}}
+    old["spec"] = {"storage": {"retention": {"whenDeleted": "Delete"}}}
     old["metadata"] |= {"generation": 1, "annotations": {}}
-    old["status"] = {"observedGeneration": observed}
+    old["status"] = {"observedGeneration": observed, "security": {"tls": {"mode": "Required"}}}
     done = run(monkeypatch, there, "three", "--from", "one", "--yes")
     assert done.exit_code == 0, done.output
     assert there.done[:2] == ['{"spec": {"storage": {"retention": {"whenDeleted": "Retain"}}}}', "delete three"]
     assert there.clusters["three"]["spec"]["storage"]["retention"]["whenDeleted"] == "Delete"
     assert ("its CA is replaced" in " ".join(done.output.split())) == (not observed)
+
+
+@pytest.mark.parametrize("access_rights", [False, True])
+def test_backup_shows_whether_a_cluster_without_spec_auth_required_tokens(
+    monkeypatch: pytest.MonkeyPatch, access_rights: bool
+) -> None:
+    stored = entry(1, access_rights=access_rights).model_copy(update={"directory": ""})
+    monkeypatch.setattr(ListingPod, "list", lambda *_: StoreListing("here", [stored]))
+    done = run(monkeypatch, Namespace("three"), "three", "--from", "one", "--dry-run")
+    assert json.loads(done.stdout)["spec"]["auth"] == {"enabled": access_rights}
+
+
+def test_retained_volumes_keep_a_deleted_cluster_secure(monkeypatch: pytest.MonkeyPatch) -> None:
+    stored = entry(1, spec={}, access_rights=False).model_copy(update={"directory": ""})
+    monkeypatch.setattr(ListingPod, "list", lambda *_: StoreListing("here", [stored]))
+    there, record = Namespace(), {"tls": {"mode": "Required"}, "auth": {"enabled": True}}
+    claims = FoundObjects(({"metadata": {"annotations": {names.SECURITY_ANNOTATION: json.dumps(record)}}},))
+    get = there.get
+    monkeypatch.setattr(there, "get", lambda kind, *what: claims if "claims" in kind else get(kind, *what))
+    spec = json.loads(run(monkeypatch, there, "three", "--from", "one", "--dry-run").stdout)["spec"]
+    assert (spec["tls"]["mode"], spec["auth"]["enabled"]) == ("Required", True)
 
 
 def test_nothing_is_deleted_for_a_record_whose_stored_backup_has_expired(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -304,7 +325,7 @@ class ArchivedNamespace(Namespace):
         first = 8 if self.fault == "removed from the archive" and restore["target"] is None else 1
         span = {"start": {"revision": first, "time": MOMENT}, "end": {"revision": 9, "time": MOMENT}}
         timeline = {"timeline": "a", "ranges": [span], "gaps": [], "bases": 1, "size_bytes": 1, "encrypted": False}
-        point = {"timeline": "a", "index": 7, "revision": 7, "time": MOMENT}
+        point = {"timeline": "a", "index": 7, "revision": 7, "time": MOMENT, "access_rights": False}
         return Rehearsal.model_validate({"listing": {"location": "", "timelines": [timeline]}, "point": point})
 
 
@@ -317,6 +338,7 @@ def test_restore_in_place_uses_exactly_the_rehearsed_point(monkeypatch: pytest.M
     assert restore["target"] == {"time": there.targets[0]["time"], "timeline": "a"}
     assert restore["target"]["time"].endswith("Z")
     assert (restore["minRevision"], restore["s3"], "archive" in spec) == (10**13, S3, True)
+    assert (spec["tls"], spec["auth"]) == ({"mode": "Off"}, {"enabled": False}), "the replay shows an open cluster"
 
 
 @pytest.mark.parametrize("fault", ["damaged", "removed from the archive", "not being archived"])

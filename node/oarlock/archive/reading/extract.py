@@ -55,4 +55,5 @@ def extract(reader: Reader, target: Target, timeline: str | None, path: Path) ->
         keys=report.content.keys,
         content_hash=report.content.content_hash,
         highest_revision=highest_revision,
+        access_rights=report.access.on,
     )
