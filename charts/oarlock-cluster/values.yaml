@@ -141,8 +141,9 @@ pod: {}
 service: {}
 
 # Settings for the members' NetworkPolicy, as in spec.networkPolicy of a RaftCluster. `clientsFrom` and `metricsFrom`
-# list the sources that may connect to the client port and the metrics port. If `clientsFrom` is unset, the client port
-# is open to every source. Set `enabled` to false to use only your own policies.
+# list the sources that may connect to the client port and the metrics port, and an empty list admits none. An omitted
+# list keeps its earlier restriction, which `[{everyone: true}]` removes. Set `enabled` to false to use only your own
+# policies.
 networkPolicy: {}
 
 # The backup to restore into a new cluster, as in spec.bootstrap of a RaftCluster. This value is ignored after the
@@ -165,19 +166,21 @@ finalBackupDestination: {}
 job: {}
 
 tls:
-  # TLS mode: Off, Permissive (clients can use TLS or plaintext HTTP) or Required. If empty, the cluster uses plaintext
-  # HTTP. You can change the mode on a running cluster.
+  # TLS mode: Off, Permissive (clients can use TLS or plaintext HTTP) or Required. If empty, a new cluster requires TLS,
+  # and an existing cluster never loses it. You can change the mode on a running cluster. The other values of `tls`
+  # require this value.
   mode: ""
   # Name of a Secret with the keys tls.crt, tls.key and ca.crt, such as a Secret that cert-manager creates. If empty,
   # the operator issues the certificate from its own CA.
   secretName: ""
   # Additional DNS names and IP addresses for the certificate that the operator issues.
   alternativeNames: []
-  # Whether the metrics port (2381) uses TLS. This port also serves the probes.
-  opsPort: false
+  # Whether the metrics port (2381) uses TLS. This port also serves the probes. If null, a new cluster serves
+  # plaintext HTTP on it, and an existing cluster keeps its setting.
+  opsPort: null
   # The CAs that sign client certificates, as in spec.tls.clientCA of a RaftCluster. Set either `secretName` or
   # `configMapName`. You can also set `key`, which defaults to ca.crt. This value requires tls.mode to be Permissive or
-  # Required.
+  # Required. An omitted CA stays in effect, so set `{enabled: false}` to remove it.
   clientCA: {}
   # Whether the operator issues client certificates to the RaftUsers that request one. This value has no effect without
   # TLS. Changing it starts a rolling update.
@@ -193,15 +196,15 @@ snapshots:
 
 auth:
   # Whether clients must present a token. The operator issues tokens for RaftUsers even if this value is false. If null,
-  # the operator does not manage authentication.
+  # a new cluster requires tokens unless it has tls.clientCA, and an existing cluster never stops requiring them.
   enabled: null
-  # Namespaces whose RaftUsers may access the cluster, in addition to the cluster's own namespace. This value is ignored
-  # if auth.enabled is null.
+  # Namespaces whose RaftUsers may access the cluster, in addition to the cluster's own namespace. This value requires
+  # auth.enabled.
   userNamespaces: []
 
 # RaftUsers by key, such as `{web: {read: [web/], write: [web/]}}`. Each entry takes the fields of a RaftUser's spec
 # except `cluster`, and optionally a `name` and a `namespace`. The RaftUser and its Secret are named CLUSTER-user-KEY by
-# default. Removing an entry revokes the user's access, except with `--reuse-values`. This value requires auth.enabled.
+# default. Removing an entry revokes the user's access, except with `--reuse-values`.
 users: {}
 
 # The spec of a RaftBackupSchedule without `cluster`, such as `{schedule: "@daily", retention: {keepLast: 14}}`. The
@@ -234,7 +237,7 @@ test:
   image: ""
   # Secrets for pulling the test image, in the form `[{name: my-secret}]`. Defaults to pod.imagePullSecrets.
   pullSecrets: []
-  # Name of a Secret with a client certificate in the keys tls.crt and tls.key. If tls.clientCA is set and auth.enabled
-  # is not true, the test can write a key only with this certificate. If the Secret is not set in that case, the test
+  # Name of a Secret with a client certificate in the keys tls.crt and tls.key. If the cluster has a client CA and no
+  # authentication, the test can write a key only with this certificate. If the Secret is not set in that case, the test
   # checks only the cluster's status.
   certificateSecretName: ""

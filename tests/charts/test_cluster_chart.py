@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -10,7 +11,7 @@ from tests.charts.rendering import CLUSTER, REFUSED, manifests, notes, restricte
 from tests.operator.member_settings import extreme_settings
 
 from oarlock.version import __version__
-from oarlock_operator.api.spec import Spec
+from oarlock_operator.api.spec import Spec, Tls
 
 HOOK_KINDS = ("ServiceAccount", "Role", "RoleBinding", "Pod")
 
@@ -177,17 +178,52 @@ def test_client_ca_without_tls_is_rejected_instead_of_ignored(mode: str) -> None
     assert "tls.clientCA requires tls.mode" in done.stderr
 
 
-def test_helm_test_gets_a_certificate_only_if_the_members_require_one() -> None:
-    def variables(**values: Any) -> set[str]:
-        made = manifests(CLUSTER, tls={"mode": "Required", "clientCA": {"secretName": "clients"}}, **values)
-        pod = made["Pod/op-helm-test"]["spec"]
-        (container,) = pod["containers"]
-        assert {one["name"] for one in container["volumeMounts"]} == {one["name"] for one in pod["volumes"]}
-        return {one["name"] for one in container["env"]} - {"OARLOCK_CA_FILE"}
+TLS_VALUES = {
+    "secretName": "mine",
+    "alternativeNames": ["db.example.com"],
+    "opsPort": True,
+    "userCertificates": True,
+    "clientCA": {"enabled": False},
+}
 
-    assert variables() == {"STATUS_ONLY"}
-    assert variables(test={"certificateSecretName": "mine"}) == {"OARLOCK_CERT_FILE", "OARLOCK_KEY_FILE"}
-    assert variables(auth={"enabled": True}) == {"OARLOCK_CLIENT_TOKEN"}
+
+@pytest.mark.parametrize(("key", "value"), TLS_VALUES.items())
+def test_tls_value_without_a_mode_is_rejected_instead_of_dropped(key: str, value: Any) -> None:
+    assert TLS_VALUES.keys() | {"mode"} == {field.alias for field in Tls.model_fields.values()}
+    done = run("template", "db", CLUSTER, *sets({f"tls.{key}": value}))
+    assert f"tls.{key} requires tls.mode. Set tls.mode to Required, or to Permissive" in done.stderr
+
+
+def test_user_namespaces_without_auth_enabled_are_rejected_instead_of_dropped() -> None:
+    done = run("template", "db", CLUSTER, "--set=auth.userNamespaces={billing}")
+    assert "auth.userNamespaces requires auth.enabled. Set it to true" in done.stderr
+
+
+def test_defaults_of_an_earlier_chart_are_accepted_without_a_mode() -> None:
+    assert "tls" not in spec(tls={"opsPort": False, "userCertificates": False})
+
+
+def test_protections_are_removed_only_by_explicit_values() -> None:
+    assert spec(tls__mode="Required")["tls"] == {"mode": "Required"}
+    policy = {"clientsFrom": [{"everyone": True}], "metricsFrom": [{"everyone": True}]}
+    # With --reuse-values, the name of the CA is still in the values.
+    tls = {"mode": "Off", "opsPort": False, "clientCA": {"secretName": "clients", "enabled": False}}
+    made = spec(tls=tls, auth__enabled=False, networkPolicy=policy)
+    assert made["tls"] == tls | {"clientCA": {"enabled": False}}
+    assert (made["auth"], made["networkPolicy"]) == ({"enabled": False}, policy)
+
+
+def test_empty_lists_of_sources_reach_the_spec() -> None:
+    policy: dict[str, Any] = {"clientsFrom": [], "metricsFrom": []}
+    assert spec(networkPolicy=policy)["networkPolicy"] == policy
+
+
+def test_source_list_without_a_value_is_rejected(tmp_path: Path) -> None:
+    """It is left behind by someone who comments out the last source."""
+    (tmp_path / "values.yaml").write_text("networkPolicy:\n  clientsFrom:\n")
+    done = run("template", "db", CLUSTER, "-f", tmp_path / "values.yaml")
+    assert done.returncode != 0
+    assert "clientsFrom" in done.stderr
 
 
 WRONG = {
@@ -198,6 +234,8 @@ WRONG = {
     "keepRevisions=some": {"keepRevisions": "some"},
     "two client CAs": {"tls": {"mode": "Required", "clientCA": {"secretName": "a", "configMapName": "b"}}},
     "a client CA without a name": {"tls": {"mode": "Required", "clientCA": {"key": "ca.crt"}}},
+    "an enabled client CA without a name": {"tls": {"mode": "Required", "clientCA": {"enabled": True}}},
+    "everyone: false": {"networkPolicy": {"clientsFrom": [{"everyone": False}]}},
     "replicas=-1": {"replicas": -1},
     "replicas=10": {"replicas": 10},
     "replicas as a string": {"replicas": "3"},
@@ -237,7 +275,7 @@ def test_release_name_that_is_not_a_valid_cluster_name_requires_the_name_value(r
     assert cluster(release=release, name="good")["metadata"]["name"] == "good"
 
 
-def test_the_helm_test_may_read_its_cluster_and_nothing_else() -> None:
+def test_the_helm_test_may_read_its_cluster_and_its_credentials_and_nothing_else() -> None:
     made = manifests(CLUSTER, release="db", name="mine", test__image="r/x:1", test__pullSecrets=[{"name": "s"}])
     hooks = {m["kind"]: m for m in made.values() if m["kind"] != "RaftCluster"}
     assert set(hooks) == set(HOOK_KINDS)
@@ -247,26 +285,24 @@ def test_the_helm_test_may_read_its_cluster_and_nothing_else() -> None:
         before = hook["kind"] != "Pod"
         assert hook["metadata"]["annotations"].get("helm.sh/hook-weight") == ("-1" if before else None)
     assert hooks["Role"]["rules"] == [
-        {"apiGroups": ["oarlock.dev"], "resources": ["raftclusters"], "resourceNames": ["mine"], "verbs": ["get"]}
+        {"apiGroups": ["oarlock.dev"], "resources": ["raftclusters"], "resourceNames": ["mine"], "verbs": ["get"]},
+        {"apiGroups": [""], "resources": ["configmaps"], "resourceNames": ["mine-ca"], "verbs": ["get"]},
+        {"apiGroups": [""], "resources": ["secrets"], "resourceNames": ["mine-client-admin"], "verbs": ["get"]},
     ]
     pod = hooks["Pod"]["spec"]
     assert restricted(pod)
     assert pod["imagePullSecrets"] == [{"name": "s"}]
     (container,) = pod["containers"]
     assert container["image"] == "r/x:1"
-    assert container["args"] == ["ns", "mine", "http"]
+    assert container["args"] == ["ns", "mine"]
     compile(container["command"][2], "writes.py", "exec")
 
 
-def test_helm_test_and_notes_use_a_token_when_authentication_is_enabled() -> None:
-    (plain,) = manifests(CLUSTER)["Pod/op-helm-test"]["spec"]["containers"]
-    assert "env" not in plain
-    (container,) = manifests(CLUSTER, auth__enabled=True)["Pod/op-helm-test"]["spec"]["containers"]
-    secret = {"name": "op-client-admin", "key": "token"}
-    assert container["env"] == [{"name": "OARLOCK_CLIENT_TOKEN", "valueFrom": {"secretKeyRef": secret}}]
-    text = notes(CLUSTER, release="db", auth__enabled=True)
-    assert "TOKEN=$(kubectl -n ns get secret db-client-admin" in text
-    assert 'oarlock get greeting --token "$TOKEN"' in text
+def test_helm_test_and_notes_do_not_depend_on_the_security_values() -> None:
+    """An existing cluster can have protections that the values omit, and lack those of a new cluster."""
+    for values in ({"tls__mode": "Off", "auth__enabled": False}, {"tls__mode": "Required", "auth__enabled": True}):
+        assert manifests(CLUSTER, **values)["Pod/op-helm-test"] == manifests(CLUSTER)["Pod/op-helm-test"]
+        assert notes(CLUSTER, **values) == notes(CLUSTER)
 
 
 def test_notes_fit_the_values() -> None:
@@ -274,7 +310,7 @@ def test_notes_fit_the_values() -> None:
     for line in (
         "kubectl -n ns wait raftcluster/db --for=condition=Available",
         "helm -n ns test db",
-        "kubectl -n ns exec db-0 -- oarlock put greeting hello --endpoint http://db:2379",
+        "kubectl -n ns exec db-0 -- oarlock put greeting hello\n",
         "kubectl -n ns scale raftcluster db --replicas=5",
         "keeps the volumes (data-db-N)",
     ):
@@ -295,6 +331,7 @@ def test_notes_fit_the_values() -> None:
         ({"replicas": 2}, "2 members tolerate no more failures than 1"),
         ({"replicas": 4}, "4 members tolerate no more failures than 3"),
         ({"storage__retention__whenDeleted": "Delete"}, "deletes the volumes"),
+        ({"networkPolicy": {"enabled": False, "clientsFrom": []}}, "clientsFrom and metricsFrom restrict nothing"),
         ({"annotations": {"oarlock.dev/paused": "true"}}, "The cluster is paused"),
     ],
 )
@@ -304,12 +341,12 @@ def test_notes_warn_about_risky_values(values: dict[str, Any], warning: str) -> 
     assert warning in found
 
 
-def test_helm_test_trusts_the_cluster_ca_when_tls_is_enabled() -> None:
-    pod = manifests(CLUSTER, tls={"mode": "Required"})["Pod/op-helm-test"]["spec"]
-    (container,) = pod["containers"]
-    assert container["args"][-1] == "https"
-    assert container["env"] == [{"name": "OARLOCK_CA_FILE", "value": "/ca/ca.crt"}]
-    assert {"name": "ca", "configMap": {"name": "op-ca"}} in pod["volumes"]
+def test_helm_test_mounts_the_client_certificate() -> None:
+    pod = manifests(CLUSTER, test__certificateSecretName="mine")["Pod/op-helm-test"]["spec"]
+    assert {"name": "certificate", "secret": {"secretName": "mine", "optional": True}} in pod["volumes"]
+    assert {"name": "certificate", "mountPath": "/certificate", "readOnly": True} in pod["containers"][0][
+        "volumeMounts"
+    ]
 
 
 def test_helm_test_pod_uses_the_scheduling_and_pull_secrets_of_the_members() -> None:

@@ -45,11 +45,21 @@ def binding_job(**values: Any) -> Object:
 
 def test_every_field_of_a_user_reaches_its_spec() -> None:
     fields = {"read": [""], "write": ["a/"], "lock": ["b/"], "call": ["*"], "clientCertificate": True}
-    made = example(users__web=fields | {"name": "login", "namespace": "team"}, auth__userNamespaces=["team"])
+    needed = {
+        "tls": {"mode": "Required", "userCertificates": True},
+        "auth": {"enabled": True, "userNamespaces": ["team"]},
+    }
+    made = example(users__web=fields | {"name": "login", "namespace": "team"}, **needed)
     user = made["RaftUser/login"]
     assert user["metadata"]["namespace"] == "team"
     assert user["spec"] == fields | {"cluster": {"name": "db", "namespace": "ns"}}
     assert user["spec"].keys() == {field.alias for field in UserSpec.model_fields.values()}
+
+
+def test_example_has_users_without_stating_tls_or_auth() -> None:
+    made = example()
+    assert not made["RaftCluster/db"]["spec"].keys() & {"tls", "auth"}
+    assert "RaftUser/db-user-app" in made
 
 
 def test_null_removes_a_user_or_the_schedule_but_an_empty_user_exists() -> None:
@@ -131,7 +141,10 @@ def test_notes_name_the_secrets_and_recommend_no_put_to_a_state_machine() -> Non
 @pytest.mark.parametrize(
     ("values", "message"),
     [
-        ({"users.web": {}}, "users requires auth.enabled"),
+        (
+            {"users.web": {}, "tls": {"mode": "Required", "clientCA": {"secretName": "a"}}},
+            "users requires auth.enabled",
+        ),
         (AUTH | {"users.web.reed": [""]}, REFUSED),
         (AUTH | {"users.web.read": "a/"}, REFUSED),
         (AUTH | {"users.web.cluster.name": "other"}, REFUSED),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
 import subprocess
 import sys
@@ -15,6 +16,7 @@ from typing import Any
 import pytest
 from tests.charts.rendering import CLUSTER, OPERATOR, ROOT, manifests
 from tests.operator.fake.foreign_certificates import authority
+from tests.support.client_certificates import certifying_member
 from tests.support.process_cluster import cluster
 
 PROGRAMS = {"served": OPERATOR, "writes": CLUSTER}
@@ -29,13 +31,16 @@ def as_python_313_makes_it(*arguments, **options):
 ssl.create_default_context = as_python_313_makes_it
 """
 WAITING = {"type": "Available", "status": "False", "reason": "AwaitingBootstrap", "message": "two pods are missing"}
-RESPONSE = {"metadata": {"generation": 1}, "status": {"observedGeneration": 1, "conditions": [WAITING]}}
+RESPONSE: dict[str, Any] = {"metadata": {"generation": 1}, "status": {"observedGeneration": 1, "conditions": [WAITING]}}
+OBJECTS: dict[str, Any] = {}  # Secrets and ConfigMaps by path
+WRITTEN = "a test key was written and read back through"
 
 
 class Answers(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        body = json.dumps(RESPONSE).encode()
-        self.send_response(200)
+        found = OBJECTS.get(self.path) if self.path.startswith("/api/v1/") else RESPONSE
+        body = json.dumps(found).encode()
+        self.send_response(200 if found else 404)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
@@ -76,7 +81,8 @@ def run(which: str, directory: Path, api: int, port: int, **values: Any) -> str:
         assert program.count(old) == 1
         program = program.replace(old, new)
     program = program.replace("{name}.{namespace}.svc:2379", f"127.0.0.1:{port}")
-    environment = {"PATH": str(Path(sys.executable).parent)}
+    program = program.replace('Path("/certificate")', f'Path("{directory}/certificate")')
+    environment = {"PATH": str(Path(sys.executable).parent), "TMPDIR": str(directory)}
     arguments = [f"http://127.0.0.1:{port}/healthz", ""] if which == "served" else container["args"]
     done = subprocess.run(
         [sys.executable, "-c", STRICT + program, *arguments],
@@ -128,10 +134,59 @@ def test_network_policy_that_an_older_crd_dropped_fails_the_test(tmp_path: Path,
     assert output.endswith("exit 1")
 
 
-def test_authentication_left_enabled_is_reported(tmp_path: Path, serve: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(RESPONSE, "status", {"observedGeneration": 1, "authLeftEnabled": True})
-    api = serve(authority(tmp_path))
+@pytest.fixture
+def api(tmp_path: Path, serve: Any, monkeypatch: pytest.MonkeyPatch) -> int:
+    """The port of an API server whose RaftCluster is Available."""
+    monkeypatch.setitem(WAITING, "status", "True")
+    monkeypatch.setitem(RESPONSE, "status", dict(RESPONSE["status"]))
+    monkeypatch.setitem(RESPONSE, "spec", {})
+    port: int = serve(authority(tmp_path))
     (tmp_path / "token").write_text("a")
-    output = run("writes", tmp_path, api, serve())
-    assert output.startswith("Removing auth.enabled has left authentication enabled.")
-    assert output.endswith("exit 1")
+    return port
+
+
+def store(monkeypatch: pytest.MonkeyPatch, path: str, **data: str) -> None:
+    monkeypatch.setitem(OBJECTS, f"/api/v1/namespaces/ns/{path}", {"data": data})
+
+
+@pytest.mark.parametrize("security", [{}, {"tls": {"mode": "Off"}, "auth": {"enabled": False}}])
+async def test_open_cluster_passes_without_a_ca_or_a_token(tmp_path: Path, api: int, security: dict[str, Any]) -> None:
+    RESPONSE["status"]["security"] = security
+    async with cluster(tmp_path, "m1") as running:
+        output = await asyncio.to_thread(run, "writes", tmp_path, api, running.members["m1"].ports[0])
+    assert f"{WRITTEN} http://" in output
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        pytest.param({"status": {"security": {"tls": {"mode": "Required"}, "auth": {"enabled": True}}}}, id="recorded"),
+        pytest.param({"spec": {"tls": {"mode": "Required"}}, "status": {"authLeftEnabled": True}}, id="older operator"),
+    ],
+)
+async def test_secure_cluster_passes_with_the_default_values(
+    tmp_path: Path, api: int, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any]
+) -> None:
+    for section, content in fields.items():
+        RESPONSE[section].update(content)
+    async with certifying_member(tmp_path, ca_option="") as member:
+        token = await member.switch_authentication(True)
+        store(monkeypatch, "configmaps/op-ca", **{"ca.crt": await asyncio.to_thread(member.own.authority.read_text)})
+        assert "secrets/op-client-admin: 404" in await asyncio.to_thread(run, "writes", tmp_path, api, member.port)
+        store(monkeypatch, "secrets/op-client-admin", token=base64.b64encode(token.encode()).decode())
+        assert f"{WRITTEN} https://" in await asyncio.to_thread(run, "writes", tmp_path, api, member.port)
+
+
+async def test_cluster_with_a_client_ca_needs_the_certificate_for_a_write(
+    tmp_path: Path, api: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    RESPONSE["status"]["security"] = {"tls": {"mode": "Required", "clientCA": {"secretName": "clients"}}}
+    async with certifying_member(tmp_path) as member:
+        store(monkeypatch, "configmaps/op-ca", **{"ca.crt": await asyncio.to_thread(member.own.authority.read_text)})
+        output = await asyncio.to_thread(run, "writes", tmp_path, api, member.port)
+        assert output.endswith("To test a write too, set test.certificateSecretName\nexit 0")
+        files, mount = member.certificate("test"), tmp_path / "certificate"
+        mount.mkdir()
+        (mount / "tls.crt").symlink_to(files.certificate)
+        (mount / "tls.key").symlink_to(files.key)
+        assert WRITTEN in await asyncio.to_thread(run, "writes", tmp_path, api, member.port)

@@ -64,6 +64,8 @@ REPLACED: dict[str, Schema] = {
     "image": _object({"repository": STRING, "tag": STRING}),
     "resources": _object({"requests": RESOURCES, "limits": RESOURCES}),
     "tls.mode": {"enum": ["", "Off", False, "Permissive", "Required"]},  # YAML parses an unquoted Off as false.
+    "networkPolicy.clientsFrom[].everyone": {"enum": [True]},
+    "networkPolicy.metricsFrom[].everyone": {"enum": [True]},
     "finalBackup": {"enum": ["", "None", "Required", None]},
     "finalBackupDestination": {"type": ["object", "null"]},
     "job": {"type": ["object", "null"]},
@@ -84,7 +86,12 @@ ADDED: dict[str, Schema] = {
     "archive.destination.persistentVolumeClaim": {"required": ["claimName"]},
     "archive.destination.azure": {"required": ["account", "container"]},
     "archive.destination.s3": {"required": ["bucket"]},
-    "tls.clientCA": {"oneOf": [{"maxProperties": 0}, {"required": ["secretName"]}, {"required": ["configMapName"]}]},
+    "tls.clientCA": {
+        "anyOf": [
+            {"oneOf": [{"maxProperties": 0}, {"required": ["secretName"]}, {"required": ["configMapName"]}]},
+            {"required": ["enabled"], "properties": {"enabled": {"enum": [False]}}},
+        ]
+    },
 }
 
 

@@ -1,4 +1,4 @@
-# A production cluster with TLS, authentication, users, backups, monitoring and a NetworkPolicy.
+# A production cluster with users, backups, monitoring and a NetworkPolicy. TLS and authentication are the default.
 # Copy this file and adapt it as docs/run/kubernetes.md describes. Then run:
 #
 #   helm install db charts/oarlock-cluster -n shop --create-namespace -f production.yaml --wait
@@ -18,20 +18,11 @@ resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 1Gi}
 
-# The operator issues and renews the certificates.
-tls:
-  mode: Required
-  userCertificates: true
-
-auth:
-  enabled: true
-
 # The credentials are in the Secrets db-user-app and db-user-reports.
 users:
   app:
     read: [app/]
     write: [app/]
-    clientCertificate: true
   reports:
     read: [app/]
 

@@ -47,10 +47,7 @@ helm.sh/chart: {{ regexReplaceAll "[-_.]+$" (printf "%s-%s" .Chart.Name .Chart.V
        RaftCluster records `tools` in an annotation. Charts up to 0.4.0 recorded nothing, and used oarlock/node. */ -}}
 {{- define "oarlock-cluster.repositories" -}}
 {{- $default := "localhost/oarlock/node" -}}
-{{- $cluster := dict -}}
-{{- if .Capabilities.APIVersions.Has "oarlock.dev/v1alpha1/RaftCluster" -}}
-{{- $cluster = lookup "oarlock.dev/v1alpha1" "RaftCluster" .Release.Namespace (include "oarlock-cluster.name" .) -}}
-{{- end -}}
+{{- $cluster := include "oarlock-cluster.existing" . | fromJson -}}
 {{- $image := ($cluster.spec).image | default "" -}}
 {{- if and $cluster (not $image) .Values.image.tag (not .Values.image.repository) -}}
 {{- /* The members run the operator's default image. */ -}}
@@ -80,10 +77,27 @@ helm.sh/chart: {{ regexReplaceAll "[-_.]+$" (printf "%s-%s" .Chart.Name .Chart.V
 {{ include "oarlock-cluster.name" . }}-helm-test
 {{- end -}}
 
-{{- /* The scheme of the client URL. */}}
-{{- define "oarlock-cluster.scheme" -}}
-{{ ternary "https" "http" (has ((.Values.tls).mode | default "") (list "Permissive" "Required")) }}
-{{- end }}
+{{- /* Returns tls.mode, or an empty string if it is unset. YAML parses an unquoted Off in a values file as false. */ -}}
+{{- define "oarlock-cluster.tlsMode" -}}
+{{- $mode := (.Values.tls).mode -}}
+{{- kindIs "bool" $mode | ternary "Off" ($mode | default "") -}}
+{{- end -}}
+
+{{- /* Returns "yes" if the values name a client CA and do not disable it, and an empty string otherwise. */ -}}
+{{- define "oarlock-cluster.hasClientCA" -}}
+{{- if and (.Values.tls).clientCA (ne (toString .Values.tls.clientCA.enabled) "false") -}}
+yes
+{{- end -}}
+{{- end -}}
+
+{{- /* Returns the existing RaftCluster as JSON. It is empty for a new cluster, and with `helm template`. */ -}}
+{{- define "oarlock-cluster.existing" -}}
+{{- if .Capabilities.APIVersions.Has "oarlock.dev/v1alpha1/RaftCluster" -}}
+{{- lookup "oarlock.dev/v1alpha1" "RaftCluster" .Release.Namespace (include "oarlock-cluster.name" .) | toJson -}}
+{{- else -}}
+{}
+{{- end -}}
+{{- end -}}
 
 {{- /* The image of the chart's own Pods: the test, and the Job that binds the backup volume. */ -}}
 {{- define "oarlock-cluster.toolImage" -}}

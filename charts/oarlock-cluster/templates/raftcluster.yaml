@@ -46,30 +46,30 @@ spec:
   {{- if gt (mul 3 (.Values.heartbeatIntervalMilliseconds | default 0)) (int64 (.Values.electionTimeoutMilliseconds | default 1000)) }}
   {{- fail "heartbeatIntervalMilliseconds must be at most a third of electionTimeoutMilliseconds, which defaults to 1000" }}
   {{- end }}
-  {{- if and (.Values.tls).clientCA (ne (include "oarlock-cluster.scheme" .) "https") }}
-  {{- fail "tls.clientCA requires tls.mode Permissive or Required" }}
-  {{- end }}
-  {{- with .Values.tls }}
-  {{- if or .mode (kindIs "bool" .mode) }}
+  {{- /* The operator adds tls and auth to a new cluster. Rendering them by default would change existing clusters. */}}
+  {{- with include "oarlock-cluster.tlsMode" . }}
   tls:
-    {{- /* YAML parses an unquoted Off in a values file as false. */}}
-    mode: {{ .mode | default "Off" | quote }}
-    {{- with .secretName }}
+    mode: {{ . | quote }}
+    {{- with $.Values.tls.secretName }}
     secretName: {{ . | quote }}
     {{- end }}
-    {{- with .alternativeNames }}
+    {{- with $.Values.tls.alternativeNames }}
     alternativeNames:
       {{- toYaml . | nindent 6 }}
     {{- end }}
-    opsPort: {{ .opsPort | default false }}
-    {{- if .userCertificates }}
+    {{- if kindIs "bool" $.Values.tls.opsPort }}
+    opsPort: {{ $.Values.tls.opsPort }}
+    {{- end }}
+    {{- if $.Values.tls.userCertificates }}
     userCertificates: true
     {{- end }}
-    {{- with .clientCA }}
+    {{- if include "oarlock-cluster.hasClientCA" $ }}
     clientCA:
-      {{- toYaml . | nindent 6 }}
+      {{- toYaml (omit $.Values.tls.clientCA "enabled") | nindent 6 }}
+    {{- else if $.Values.tls.clientCA }}
+    clientCA:
+      enabled: false
     {{- end }}
-  {{- end }}
   {{- end }}
   {{- $snapshots := dict }}
   {{- range $key, $value := .Values.snapshots }}

@@ -7,9 +7,6 @@
 {{- $name := include "oarlock-cluster.userName" (list $key $) }}
 {{- $namespace := $user.namespace | default $.Release.Namespace }}
 {{- $id := printf "%s/%s" $namespace $name }}
-{{- if kindIs "invalid" ($.Values.auth).enabled }}
-{{- fail "users requires auth.enabled. Set it to true, or set it to false to issue tokens without requiring them yet." }}
-{{- end }}
 {{- if gt (len $name) 50 }}
 {{- fail (printf "The RaftUser name %q has more than 50 characters. Set users.%s.name to a shorter name." $name $key) }}
 {{- end }}
@@ -17,13 +14,13 @@
 {{- fail (printf "users.%s and users.%s both define the RaftUser %s. Give them different names." (get $keys $id) $key $id) }}
 {{- end }}
 {{- $_ := set $keys $id $key }}
-{{- if and $user.clientCertificate (not (and ($.Values.tls).userCertificates (eq (include "oarlock-cluster.scheme" $) "https"))) }}
+{{- if and $user.clientCertificate (not (and ($.Values.tls).userCertificates (has (include "oarlock-cluster.tlsMode" $) (list "Permissive" "Required")))) }}
 {{- fail (printf "users.%s.clientCertificate requires tls.userCertificates to be true, and tls.mode to be Permissive or Required" $key) }}
 {{- end }}
 {{- $cluster := dict "name" (include "oarlock-cluster.name" $) }}
 {{- if ne $namespace $.Release.Namespace }}
-{{- if not (has $namespace ($.Values.auth.userNamespaces | default list)) }}
-{{- fail (printf "users.%s is in the namespace %s. Add that namespace to auth.userNamespaces." $key $namespace) }}
+{{- if not (has $namespace (($.Values.auth).userNamespaces | default list)) }}
+{{- fail (printf "users.%s is in the namespace %s. Add that namespace to auth.userNamespaces, and set auth.enabled." $key $namespace) }}
 {{- end }}
 {{- $_ := set $cluster "namespace" $.Release.Namespace }}
 {{- end }}

@@ -33,6 +33,8 @@ NODE_IMAGE = IMAGES["node"]
 WAIT = ("--wait", "--timeout=5m")
 OPERATOR_FLAGS = ("-n", operators.NAMESPACE, *WAIT)
 METHODS = ("password", "certificate")
+CERTIFICATES = "--set=tls.mode=Required,tls.userCertificates=true"
+VALUES = ("-f", PRODUCTION, CERTIFICATES, "--set=users.app.clientCertificate=true")
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -92,7 +94,7 @@ class TestExample:
     ) -> None:
         helm("install", "oarlock", OPERATOR, "--create-namespace", *OPERATOR_FLAGS)
         started = time.monotonic()
-        helm("install", "db", CLUSTER, "-f", PRODUCTION, *WAIT)
+        helm("install", "db", CLUSTER, *VALUES, *WAIT)
         print(f"the installation took {time.monotonic() - started:.0f} s")
         app, reports = (User(db, f"db-user-{key}", tmp_path) for key in ("app", "reports"))
         assert "user name is empty" in app.etcdctl("anonymous", "put", "app/key", "value")
@@ -109,7 +111,7 @@ class TestExample:
         assert "a test key was written and read back" in helm("test", "db", "--logs")
 
     def test_schedule_stores_a_backup_on_the_volume(self, helm: Helm, db: RaftCluster) -> None:
-        helm("upgrade", "db", CLUSTER, "-f", PRODUCTION, "--set=backupSchedule.schedule=* * * * *", *WAIT)
+        helm("upgrade", "db", CLUSTER, *VALUES, "--set=backupSchedule.schedule=* * * * *", *WAIT)
         backup, *_ = until("a backup is stored", lambda: backups(db), 240, 2)
         assert backup["status"]["location"].startswith("pvc://db-backups/")
         helm("rollback", "db", "1", *WAIT)
@@ -126,7 +128,7 @@ class TestExample:
             ca_file=str(app.directory / "ca.crt"),
             pause_seconds=PAUSE_SECONDS,
         )
-        upgrade = ("upgrade", "db", CLUSTER, "-f", PRODUCTION, "--set=image.tag=crashing", "--rollback-on-failure")
+        upgrade = ("upgrade", "db", CLUSTER, *VALUES, "--set=image.tag=crashing", "--rollback-on-failure")
         async with workloads.undisturbed(settings, wrapper=with_cluster_dns(db.kube)) as clients:
             clients.note("helm upgrade starts")
             done = await asyncio.to_thread(helm.run, *upgrade)
@@ -146,7 +148,7 @@ class TestExample:
         values, pods = yaml.safe_load(PRODUCTION.read_text()), db.ready_pods()
         del values["users"]["app"]
         (tmp_path / "values.yaml").write_text(json.dumps(values))
-        helm("upgrade", "db", CLUSTER, "-f", tmp_path / "values.yaml", *WAIT)
+        helm("upgrade", "db", CLUSTER, "-f", tmp_path / "values.yaml", CERTIFICATES, *WAIT)
         # Helm does not wait for the objects that an upgrade deletes.
         for method in METHODS:
             until(f"the {method} is rejected", lambda m=method: "Error: " in app.etcdctl(m, "get", "app/key"), 60)

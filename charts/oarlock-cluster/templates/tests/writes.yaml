@@ -1,7 +1,7 @@
 {{- $name := include "oarlock-cluster.testName" . -}}
 {{- $hook := "test" -}}
-{{- $required := and (.Values.tls).clientCA (not (.Values.auth).enabled) -}}
-{{- $certificate := ternary (.Values.test.certificateSecretName | default "") "" (not (not $required)) -}}
+{{- $cluster := include "oarlock-cluster.name" . -}}
+{{- $certificate := .Values.test.certificateSecretName -}}
 {{- $delete := "before-hook-creation,hook-succeeded" -}}
 {{- $early := dict "helm.sh/hook" $hook "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $delete -}}
 apiVersion: v1
@@ -29,7 +29,15 @@ metadata:
 rules:
   - apiGroups: [oarlock.dev]
     resources: [raftclusters]
-    resourceNames: [{{ include "oarlock-cluster.name" . | quote }}]
+    resourceNames: [{{ $cluster | quote }}]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [{{ $cluster }}-ca]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [{{ $cluster }}-client-admin]
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -96,32 +104,7 @@ spec:
         - -c
         - |
           {{- .Files.Get "files/writes.py" | nindent 10 }}
-      args: [{{ .Release.Namespace | quote }}, {{ include "oarlock-cluster.name" . | quote }}, {{ include "oarlock-cluster.scheme" . }}{{ if (include (print .Template.BasePath "/raftcluster.yaml") . | fromYaml).spec.networkPolicy }}, networkPolicy{{ end }}]
-      {{- $tls := eq (include "oarlock-cluster.scheme" .) "https" }}
-      {{- if or $tls (.Values.auth).enabled }}
-      env:
-      {{- end }}
-      {{- if $tls }}
-        - name: OARLOCK_CA_FILE
-          value: /ca/ca.crt
-      {{- end }}
-      {{- if $certificate }}
-        - name: OARLOCK_CERT_FILE
-          value: /certificate/tls.crt
-        - name: OARLOCK_KEY_FILE
-          value: /certificate/tls.key
-      {{- else if $required }}
-        - name: STATUS_ONLY
-          value: "true"
-      {{- end }}
-      {{- if (.Values.auth).enabled }}
-        # The Pod does not start until the operator has created this Secret.
-        - name: OARLOCK_CLIENT_TOKEN
-          valueFrom:
-            secretKeyRef:
-              name: {{ include "oarlock-cluster.name" . }}-client-admin
-              key: token
-      {{- end }}
+      args: [{{ .Release.Namespace | quote }}, {{ include "oarlock-cluster.name" . | quote }}{{ if (include (print .Template.BasePath "/raftcluster.yaml") . | fromYaml).spec.networkPolicy }}, networkPolicy{{ end }}]
       resources:
         requests:
           cpu: 10m
@@ -140,11 +123,6 @@ spec:
       volumeMounts:
         - name: tmp
           mountPath: /tmp
-        {{- if eq (include "oarlock-cluster.scheme" .) "https" }}
-        - name: ca
-          mountPath: /ca
-          readOnly: true
-        {{- end }}
         {{- if $certificate }}
         - name: certificate
           mountPath: /certificate
@@ -155,11 +133,7 @@ spec:
     - name: certificate
       secret:
         secretName: {{ . | quote }}
-    {{- end }}
-    {{- if eq (include "oarlock-cluster.scheme" .) "https" }}
-    - name: ca
-      configMap:
-        name: {{ include "oarlock-cluster.name" . }}-ca
+        optional: true
     {{- end }}
     - name: tmp
       emptyDir: {}
