@@ -167,3 +167,12 @@ def test_retention_keeps_the_latest_point_restorable(tmp_path, shell):
     assert (code, "The nearest restorable point is" in error, (tmp_path / "f").exists()) == (1, True, False)
     assert extracted(shell, "--latest")["keys"] == 1
     shell("archive", "verify")
+
+
+def test_an_extracted_point_reports_whether_it_requires_tokens(tmp_path, shell):
+    with archiving(tmp_path / "archive", tmp_path, shell.environment, *FAST) as archiver:
+        archiver.catch_up()
+        assert extracted(shell, "--latest")["access_rights"] is False
+        shell("auth", "enable")
+        archiver.catch_up()
+    assert extracted(shell, "--latest")["access_rights"] is True
