@@ -36,9 +36,9 @@ def certificates(
         Path, typer.Argument(help="Directory for the CA and the cluster token. Keep it private.", show_default=False)
     ],
     hosts: Annotated[
-        list[str],
-        typer.Argument(metavar="HOST...", help="IP address or DNS name in each member's URLs.", show_default=False),
-    ],
+        list[str] | None,
+        typer.Argument(help="IP address or DNS name in each member's URLs. Give at least one.", show_default=False),
+    ] = None,
     also: Annotated[
         list[str] | None,
         typer.Option(
@@ -63,6 +63,8 @@ def certificates(
     """
     from oarlock.tls.ca import issue
 
+    if not hosts:
+        raise CommandError("no host was given: name the directory, and then each member's address", USAGE)
     shared_names = also or []
     for host in (*hosts, *shared_names):
         _check_host(host)

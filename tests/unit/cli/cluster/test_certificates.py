@@ -83,6 +83,7 @@ def test_invalid_host_is_rejected_before_any_file_is_written(tmp_path: Path, hos
     for arguments in (("m1", host), ("m1", "--also", host)):
         code, error = certificates(tmp_path, *arguments)
         assert (code, "is not the IP address or DNS name" in error) == (USAGE, True), error
+    assert certificates(tmp_path)[0] == USAGE
     assert list(tmp_path.iterdir()) == []
 
 
