@@ -72,13 +72,14 @@ async def test_rotation_skips_the_member_after_five_minutes_and_it_rejoins(sim, 
     skip_time(sim, 270)
     await reconcile()
     assert credentials(sim, HEALTHY) == before, "a volume snapshot must not lock the member out"
-    assert "its disk has blocked it for five minutes" in condition_text(sim, "Progressing")
-    assert f"For {SICK}, the wait ends when its disk responds again" in condition_text(sim, "Progressing")
-    assert any("the wait ends when" in finding.why for finding in examine(observe(sim)))
+    wait, findings = condition_text(sim, "Progressing"), list(examine(observe(sim)))
 
     skip_time(sim, 30)
     assert await come_to_rest(sim, reconcile)
     assert credentials(sim, HEALTHY)[what] != before[what] == credentials(sim, SICK)[what]
+    assert "its disk has blocked it for five minutes" in wait
+    assert f"For {SICK}, the wait ends when its disk responds again" in wait
+    assert any("the wait ends when" in finding.why for finding in findings)
     assert_disk_is_the_only_cause(sim)
 
     heal(sim)

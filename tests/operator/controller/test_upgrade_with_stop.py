@@ -194,8 +194,9 @@ async def test_upgrade_finishes_if_the_operator_crashes_after_every_write() -> N
     assert (images(sim), progressing(sim)) == ({NEW}, IDLE)
 
 
-async def test_failing_images_can_be_corrected_and_never_bring_an_old_image_back() -> None:
-    sim, operator = await old_cluster()
+@pytest.mark.parametrize("size", [1, 3])  # With three Pods, the operator also distrusts the old record of a template.
+async def test_failing_images_can_be_corrected_and_never_bring_an_old_image_back(size: int) -> None:
+    sim, operator = await old_cluster(size)
     await hibernate(sim, operator)
 
     def check(_: str) -> None:
