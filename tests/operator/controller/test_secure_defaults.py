@@ -51,8 +51,6 @@ def forbid_exposure(sim: Sim) -> None:
     sim.watch.append(check)
 
 
-
-
 async def start_open_cluster() -> Sim:
     """Returns a cluster whose spec has never mentioned TLS or authentication."""
     sim = Sim(spec=OPT_OUTS)

@@ -73,7 +73,11 @@ def decide(access: ObservedAuth | None, auth: Auth | None = None, *, on: bool = 
         (seen(ROOT, web=None), True, WriteSecret(USER, None, "")),
         (seen(ROOT), True, IssueToken(USER, USER.token_name, hash_token(WEB))),
         (seen(ROOT, known(WEB, read=["a/"])), True, IssueToken(USER, USER.token_name, hash_token(WEB))),
-        (seen(ROOT, known(WEB, read=["a/", "b/"], admin=True)), True, IssueToken(USER, USER.token_name, hash_token(WEB))),
+        (
+            seen(ROOT, known(WEB, read=["a/", "b/"], admin=True)),
+            True,
+            IssueToken(USER, USER.token_name, hash_token(WEB)),
+        ),
         (
             seen(ROOT, known(WEB, read=["a/", "b/"], expires_at="2030-01-01T00:00:00Z")),
             True,
@@ -85,7 +89,11 @@ def decide(access: ObservedAuth | None, auth: Auth | None = None, *, on: bool = 
         (seen(ROOT, ISSUED, known("raftuser.team.x.y")), True, RevokeToken("raftuser.team.x")),
         (seen(ROOT, ISSUED, known("mine.x")), True, None),
         (seen(ROOT, ISSUED, known("raftuser.from.etcd.x", user=True), known("root.x", user=True)), True, None),
-        (seen(ROOT, known(WEB, read=["a/", "b/"], roles=["more"])), True, IssueToken(USER, USER.token_name, hash_token(WEB))),
+        (
+            seen(ROOT, known(WEB, read=["a/", "b/"], roles=["more"])),
+            True,
+            IssueToken(USER, USER.token_name, hash_token(WEB)),
+        ),
         (seen(ROOT, ISSUED), True, None),
         (seen(ROOT, web=THEIRS), True, None),
         (seen(ROOT, failures={USER.key: "no"}), True, None),

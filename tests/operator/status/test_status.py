@@ -47,7 +47,14 @@ def test_status_of_a_healthy_cluster_lists_its_leader_members_and_conditions() -
         ("demo-1", "Voter", "follower", "Participating"),
         ("demo-2", "Voter", "follower", "Participating"),
     ]
-    assert {c.type for c in found.conditions} == {"Available", "Progressing", "Degraded", "Secure", "Reconciling", "Stalled"}
+    assert {c.type for c in found.conditions} == {
+        "Available",
+        "Progressing",
+        "Degraded",
+        "Secure",
+        "Reconciling",
+        "Stalled",
+    }
     assert all(c.message.endswith(".") for c in found.conditions)
     assert found.selector == "app.kubernetes.io/name=oarlock,oarlock.dev/cluster=demo"
 
