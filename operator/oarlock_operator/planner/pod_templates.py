@@ -41,21 +41,23 @@ def render_spec(world: ObservedState) -> Template:
     kept = find_current_image(world) if find_old_release(world) else find_kept_image(world)
     cluster = world.cluster.with_spec(image=kept) if kept else world.cluster
     inputs = cluster, world.default_image, choose_stage(world), recorded_defaults.read_defaults(world)
-    template = build_template(*inputs)
-    return build_template(*inputs, with_credentials=True) if _adds_credentials(world, template) else template
+    is_mounted = world.statefulset is not None and mounts_credentials(world.statefulset["spec"]["template"])
+    template = build_template(*inputs, with_credentials=is_mounted)
+    if template.hash == read_live_hash(world):
+        return template
+    return build_template(*inputs, with_credentials=_adds_credentials(world, build_template(*inputs), is_mounted))
 
 
-def _adds_credentials(world: ObservedState, without: Template) -> bool:
+def _adds_credentials(world: ObservedState, without: Template, is_mounted: bool) -> bool:
     """Returns True if the Pods should mount the administrator's Secret. `without` is their template without it.
 
     The mount is only a convenience, so it never causes a restart. An existing cluster gets it with its next update.
     """
-    live, status = world.statefulset, world.cluster.status
-    if live is None and world.pods:
+    status = world.cluster.status
+    if world.statefulset is None and world.pods:
         return any(pod.mounts_credentials for pod in world.pods)
     known = {read_live_hash(world), status.operation.target if status.operation else ""}
     known |= {status.rollout.good_hash, status.rollout.failed_hash} if status.rollout else set()
-    is_mounted = live is not None and mounts_credentials(live["spec"]["template"])
     return without.hash not in known and (is_mounted or world.cluster.spec.auth is not None)
 
 
