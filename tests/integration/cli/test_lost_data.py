@@ -172,7 +172,12 @@ def test_misspelled_variable_is_reported_without_its_value(tmp_path: Path, monke
 def test_top_prefers_the_other_members_to_one_without_its_log(tmp_path: Path) -> None:
     with running(tmp_path, 3) as members:
         shell, lost = Shell(tmp_path, members), members[0]
-        shell(*bootstrap(*members))
+        # After any choice about authentication, a member without its log would show no overview at all.
+        request = {"request_id": "r", "cluster_id": "c"}
+        url = f"{members[0].peer_url}/admin/bootstrap"
+        httpx.post(url, json=request, headers=AUTHORIZATION, trust_env=False).raise_for_status()
+        for member in members[1:]:
+            shell("member", "add", member.peer_url)
         lost.stop()
         shutil.rmtree(lost.directory / "wal")
         lost.start()
