@@ -38,11 +38,12 @@ from oarlock_operator.planner.rules.rolling_update.states import Update, derive_
 
 OLD, NEW, NEXT = "a:0.7.0", "a:0.8.0", "a:0.8.1"  # Only the last two can read cluster version 6.
 GOOD: Manifest = {"image": NEXT}
+TOO_LARGE: Manifest = {"requests": {"cpu": "1000"}}  # The Pods fit on no Node.
 BAD: tuple[Manifest, ...] = (
     {"image": "a:bad"},
     {"image": "a:crash"},
     {"image": "a:broken"},
-    {"image": NEXT, "resources": {"requests": {"cpu": "1000"}}},  # The Pods fit on no Node.
+    {"image": NEXT, "resources": TOO_LARGE},
 )
 LASTING_FAULTS = ("Node off", "Node off", "Pending", "crash loop", "silent", "isolated")
 SHORT_FAULTS = ("isolated", "isolated", "crash loop", "silent", "Node off", "Pod deleted")
@@ -289,12 +290,11 @@ class UpdateScenario:
         lasting_faults.heal(self.sim)
         if await self.wait(2 * ROLLBACK_SECONDS, self.has_converged):
             return
-        if (
-            REVERT_SPEC not in self.describe()
-            or "NotRunning" not in self.status["rollout"].get("earlierFaults", {}).values()
-        ):
+        # Under rule 60 (operations beside a fault), a fault that the member had before is no evidence for a rollback.
+        fault = "Unschedulable" if spec_of(self.sim).get("resources") == TOO_LARGE else "NotRunning"
+        if REVERT_SPEC not in self.describe() or fault not in self.status["rollout"].get("earlierFaults", {}).values():
             raise InvariantViolation(f"I24: the cluster has not converged after healing: {self.describe()}")
-        self.counts["crashes that look like an earlier fault"] += 1
+        self.counts["failures that look like an earlier fault"] += 1
 
     def has_converged(self) -> bool:
         sim = self.sim
