@@ -3913,7 +3913,7 @@ rules:
   - apiGroups: [oarlock.dev]
     resources: [raftclusters]
     verbs: [get, list, watch]
-  # Needed only to add and remove the finalizer for spec.finalBackup.
+  # Needed to add a new cluster's security defaults, and to add and remove the finalizer for spec.finalBackup.
   - apiGroups: [oarlock.dev]
     resources: [raftclusters]
     verbs: [patch]
