@@ -17,7 +17,7 @@ from tests.apiserver.process_support import until
 from tests.apiserver.server import ApiServer
 from tests.apiserver.support import manifest
 from tests.operator.backups.support import BACKUP, CLUSTER, HOURLY, finish, hours, kubernetes, live
-from tests.operator.controller.support import AuthSim
+from tests.operator.controller.support import AuthSim, erase_records
 from tests.operator.fake.cluster import NAME, FakeKube, OpenSim
 from tests.operator.lasting_faults import fall_sick, healthy_cluster
 from tests.operator.status.support import outcome, wait_for_result
@@ -152,6 +152,7 @@ async def test_inactive_cluster_and_its_new_user_are_current(real: Port, hiberna
     await sim.run(3, operator)
     assert await user_verdict() == "Current"
     sim.edit(auth=None)
+    erase_records(sim)
     sim.edit_user("web", read=["a/"])
     assert await user_verdict() == "InProgress"
     sim.now += 60

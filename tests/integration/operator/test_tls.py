@@ -83,7 +83,7 @@ async def test_running_cluster_switches_to_tls_rotates_its_ca_and_switches_back(
             assert names.MANAGER in by, "members write down who changes something"
 
             before = len(acknowledged)
-            sim.edit(tls=None)
+            sim.edit(tls={"mode": "Off"})
             await sim.until(lambda: mode() == "Off" and sim.settled())
             assert len(acknowledged) > before
         listed = await sim.http.get(f"http://{hosts[0]}:{names.CLIENT_PORT}/v1/kv?count_only=true")

@@ -158,7 +158,8 @@ async def test_etcdctl_needs_only_the_secret_and_loses_access_with_the_user(
         assert "no valid certificate token" in await first.put("certificate")
 
         sim.edit(auth=None)
-        await sim.until(lambda: sim.settled() and sim.objects[names.KIND, NAME]["status"].get("authLeftEnabled"))
+        await sim.turn()
+        await sim.until(sim.settled)
         assert await second.put("certificate") == "OK"
         del sim.objects[names.USER_KIND, "web"]
         await sim.turn()

@@ -73,9 +73,9 @@ async def test_running_cluster_switches_to_tls_and_back(mode: str) -> None:
     sim.writes.clear()
     await sim.run(10)
     assert sim.writes == [], "a quiet cluster causes no writes"
-    sim.edit(tls=None)
+    sim.edit(tls={"mode": "Off"})
     await sim.run(150)
-    assert (stages(sim), urls(sim), tls(sim)) == ({""}, {"http"}, None)
+    assert (stages(sim), urls(sim), tls(sim).mode) == ({""}, {"http"}, "Off")
 
 
 async def test_an_operator_that_dies_after_each_effect_finishes_the_change() -> None:
@@ -290,7 +290,7 @@ async def test_members_with_stored_https_urls_recover_without_spec_tls(
         sim.make_cluster(3)
         reconciler = sim.reconciler()
     else:
-        sim.edit(tls=None)
+        sim.edit(tls={"mode": "Off"})
         for key in [key for key in sim.objects if key[0] in ("StatefulSet", "Pod")]:
             del sim.objects[key]
         sim.managed.pop(("StatefulSet", NAME, names.MANAGER))

@@ -69,7 +69,8 @@ async def test_a_user_is_not_ready_if_its_cluster_was_replaced_while_no_operator
 
 
 async def test_user_without_a_usable_cluster_reports_the_reason() -> None:
-    sim = AuthSim(1)
+    sim = AuthSim(1, enabled=False)
+    await sim.run(14)
     sim.edit(auth=None)
     sim.add_user("misspelt", cluster="dmeo")
     sim.add_user("early")

@@ -184,7 +184,7 @@ async def test_copied_secret_loses_every_credential_of_the_original() -> None:
 
 @pytest.mark.parametrize(
     ("spec", "remedy"),
-    [({"tls": None}, "Enable TLS"), ({"tls": {}}, "Set spec.tls.userCertificates")],
+    [({"tls": {"mode": "Off"}}, "Enable TLS"), ({"tls": {}}, "Set spec.tls.userCertificates")],
 )
 async def test_unavailable_certificate_is_explained_and_the_token_works(spec: dict[str, Any], remedy: str) -> None:
     sim = new_sim(**spec)

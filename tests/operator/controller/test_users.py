@@ -206,7 +206,7 @@ async def test_foreign_secret_is_never_modified(name: str) -> None:
         assert sim.ready("web")[:2] == ("False", "SecretTaken")
         assert sim.progressing().reason == "Idle"
     else:
-        assert not sim.auth_state.on
+        assert sim.auth_state.on
         assert sim.progressing().reason == "SecretTaken"
         assert sim.ready("web")[0] == "True", "one has nothing to do with the other"
     del sim.objects[("Secret", name)]
@@ -255,10 +255,12 @@ async def test_tokens_can_be_issued_before_authentication_is_enabled() -> None:
 
 async def test_cluster_without_spec_auth_changes_no_token_and_reads_no_user() -> None:
     """As every cluster was before there was one."""
-    sim = AuthSim()
+    sim = AuthSim(enabled=False)
+    reconciler = await sim.run()
     sim.edit(auth=None)
+    sim.asked.clear()
     sim.add_user("web", read=["a/"])
-    await sim.run()
+    await sim.run(5, reconciler)
     of_access = ("issue", "revoke", "switch")
     assert not [one for one in sim.asked if one[0] in of_access or one[1] == names.USER_KIND or one[2] == ADMIN[1]]
 
@@ -435,6 +437,6 @@ async def test_user_secret_gets_the_https_endpoint_once_every_pod_serves_tls() -
     after = login()
     assert (after["endpoint"], after["token"]) == ("https://demo.default.svc:2379", before["token"])
     assert after["ca.crt"] == sim.objects[("ConfigMap", names.ca_config_map(NAME))]["data"]["ca.crt"]
-    sim.edit(tls=None)
+    sim.edit(tls={"mode": "Off"})
     await sim.run(200, reconciler)
     assert login()["endpoint"] == before["endpoint"]
