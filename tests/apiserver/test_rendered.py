@@ -132,7 +132,7 @@ async def test_the_children_of_a_valid_cluster_are_accepted(server: ApiServer, r
     world = await create_children(kube, cluster)
     assert world.statefulset is not None
     tls = cluster.spec.tls
-    assert world.certified == (tls is not None and tls.mode != "Off" and not tls.secret_name)
+    assert world.certified == (tls is None or (tls.mode != "Off" and not tls.secret_name))
 
     (claim,) = world.statefulset["spec"]["volumeClaimTemplates"]
     claim["metadata"] |= {"name": names.claim(cluster.name, 9), "namespace": where}
@@ -223,6 +223,10 @@ def chart_values(rng: random.Random, chart: pathlib.Path) -> Manifest:
         schedule["schedule"] = schedule.get("schedule") or "@daily"
         if not schedule.get("destination"):
             values["backupVolume"] = (values.get("backupVolume") or {}) | {"size": "1Gi"}
+    if chart == CLUSTER:
+        for section, switch, value in (("tls", "mode", "Required"), ("auth", "enabled", True)):
+            if values.get(section) and values[section].get(switch) in (None, ""):
+                values[section][switch] = value
     return values
 
 

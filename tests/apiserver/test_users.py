@@ -64,7 +64,7 @@ async def test_raftuser_gets_a_secret_and_a_status(real: Port) -> None:
         raise AssertionError("it never ends")
 
     made = await real.kube.create(raftuser(real, read=["a/"]))
-    assert await passes() == 4, "a Secret and a token, for the administrator and for the user"
+    assert await passes() == 3, "the administrator's Secret and token, and one step for both of the user's"
     secret = await real.kube.get("v1", "Secret", real.namespace, "web")
     assert secret is not None
     user = await real.kube.get(names.API_VERSION, names.USER_KIND, real.namespace, "web")
