@@ -84,6 +84,15 @@ async def test_deletion_revokes_both_tokens_immediately(sim: RotatingSim, delete
     assert len(sim.auth_state.tokens) == (1 if deleted == USER else 2), "a new Secret must not be rotated again"
 
 
+async def test_deleted_secret_is_revoked_although_it_cannot_be_replaced(sim: RotatingSim) -> None:
+    old = sim.token()
+    sim.refuses["create", "Secret", "web"] = 403
+    sim.delete(("Secret", "web"))
+    await sim.run(4)
+    assert ("Secret", "web") not in sim.objects
+    assert sim.accepts(old) == [False]
+
+
 async def test_both_tokens_lose_a_permission(sim: RotatingSim) -> None:
     old = sim.token()
     sim.request_rotation("1")

@@ -174,9 +174,9 @@ def _list_kept_tokens(world: ObservedState, user: User, access: ObservedAuth) ->
             yield user.certificate_prefix
         return
     live = access.secrets[user.key]
-    # If the user has no Secret, the token may be that of a deleted user with the same name. With `spec.auth`, a new
-    # token replaces it.
-    if cluster.spec.auth is not None or not (live is None or is_name_taken(cluster, user, live)):
+    # The deletion of a Secret revokes its token, even if no new Secret can be created. If the name is taken, the token
+    # may be that of a deleted user with the same name.
+    if live is not None and (cluster.spec.auth is not None or not is_name_taken(cluster, user, live)):
         yield from list_valid_names(user, live, world.now)
     if name := certificate_name_in(cluster, user, live):
         yield name
