@@ -23,6 +23,7 @@ from ..api.base import Manifest
 from ..diagnosis.diagnose import Diagnosis
 from ..resources import pdb
 from ..resources.common import covers
+from ..resources.recorded_defaults import is_new
 from ..state.observed import ObservedState
 from . import pod_templates
 from .actions import (
@@ -42,7 +43,7 @@ from .certificates import WriteCertificate
 from .children import Apply, ChildStep, DeleteChild, PatchMetadata, find_target, is_optional
 from .restored_field_ownership import TakeFields
 from .secret_lifecycle import replace_inherited_secrets
-from .secure_defaults import WriteDefaults
+from .secure_defaults import MakeClientAdmin, WriteDefaults
 
 
 def blocks_everything(world: ObservedState, diagnosis: Diagnosis, step: ChildStep) -> bool:
@@ -50,6 +51,8 @@ def blocks_everything(world: ObservedState, diagnosis: Diagnosis, step: ChildSte
     kind, name = find_target(world, step)
     if kind == "NetworkPolicy" and not isinstance(step, DeleteChild):
         return not world.pods and (world.statefulset is None or f"{kind}/{name}" not in world.children)
+    if isinstance(step, MakeClientAdmin):  # The members do not need this Secret to serve existing data.
+        return is_new(world)
     if kind == "Secret" and not is_optional(step):
         return (world.statefulset is None and not world.pods) or bool(replace_inherited_secrets(world, diagnosis))
     return kind == "Pod" or isinstance(step, WriteDefaults)

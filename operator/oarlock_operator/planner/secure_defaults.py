@@ -34,8 +34,11 @@ class MakeClientAdmin:
 def plan_defaults(world: ObservedState, diagnosis: Diagnosis) -> WriteDefaults | None:
     """Returns the step that must precede everything else in a new cluster, if it is still needed."""
     cluster, spec = world.cluster, world.cluster.spec
+    # The unused PVCs of an earlier RaftCluster may record the mode Permissive, which is weaker than the default.
+    omits_tls = (cluster.stated_security or spec).tls is None
+    needs_tls = omits_tls and (spec.tls is None or spec.tls.mode != "Required")
     # The certificates of a client CA have no tokens, so authentication would lock their clients out.
-    needs = {"tls": spec.tls is None, "auth": spec.auth is None and spec.client_ca is None}
+    needs = {"tls": needs_tls, "auth": spec.auth is None and spec.client_ca is None}
     sections: Manifest = {name: {} for name, is_needed in needs.items() if is_needed}
     if not sections or cluster.status.bootstrap is not None or not (is_new(world) or _is_empty(world, diagnosis)):
         return None

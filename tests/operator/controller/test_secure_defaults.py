@@ -138,8 +138,9 @@ async def test_each_default_is_chosen_separately(spec: dict, stage: TlsStage, au
     assert condition_text(sim, "Secure").startswith(secure)
 
 
-async def test_unused_volumes_of_an_open_predecessor_get_a_secure_cluster() -> None:
-    sim = Sim(spec=OPT_OUTS | {"image": "a:bad"})
+@pytest.mark.parametrize("mode", ["Off", "Permissive"])
+async def test_unused_volumes_of_an_open_predecessor_get_a_secure_cluster(mode: str) -> None:
+    sim = Sim(spec=OPT_OUTS | {"tls": {"mode": mode}, "image": "a:bad"})
     await sim.run(5)
     assert sim.seen_all("PersistentVolumeClaim")
     sim.delete_cluster()
@@ -214,6 +215,35 @@ async def test_cluster_that_is_created_again_keeps_its_protections() -> None:
     await sim.run(30)
     assert describe_protections(sim) == before
     assert sim.auth_state.authenticate(token_in(sim.objects[ADMIN], None))
+
+
+async def test_existing_data_is_served_although_the_administrators_secret_is_rejected() -> None:
+    def reject(manifest: dict) -> None:
+        if (manifest["kind"], manifest["metadata"]["name"]) == ADMIN:
+            raise KubeError(403, "exceeded quota")
+
+    sim = Sim(1)
+    await (await sim.run(20)).close()
+    sim.delete_cluster()
+    sim.make_cluster(1)
+    sim.policies.append(reject)
+    forbid_exposure(sim)
+    operator = await sim.run(15)
+    assert sim.is_ready("demo-0")
+    assert "exceeded quota" in condition_text(sim, "Progressing")
+    sim.policies.clear()
+    sim.now += 60
+    await sim.run(5, operator)
+    assert condition_text(sim, "Available").startswith("True")
+
+
+async def test_omitted_permissive_mode_stays_in_a_cluster_that_is_created_again() -> None:
+    sim = Sim(1, spec={"tls": {"mode": "Permissive"}})
+    await (await sim.run(20)).close()
+    sim.delete_cluster()
+    sim.make_cluster(1)
+    await sim.run(20)
+    assert stages(sim) == {TlsStage.PERMISSIVE}
 
 
 async def test_damaged_records_on_some_volumes_weaken_nothing() -> None:
