@@ -50,12 +50,18 @@ def select_protections(settings: Security) -> Security:
 
 
 def fill_omitted(stated: Security, earlier: Security) -> Security:
-    """Returns the stated settings, with the protections of `earlier` wherever a field is omitted."""
+    """Returns the stated settings, with the protections of `earlier` wherever a field is omitted.
+
+    A client CA cannot work without TLS. If the spec only turns TLS off, clients therefore need a token instead.
+    """
     kept = select_protections(earlier)
-    is_tls_off = stated.tls is not None and stated.tls.mode == "Off"
+    tls, auth = _fill_section(stated.tls, kept.tls, "client_ca", "ops_port"), stated.auth or kept.auth
+    if tls is not None and tls.mode == "Off":
+        loses_client_ca = tls.client_ca is not None and tls.client_ca.enabled is not False
+        tls, auth = stated.tls, auth or (Auth() if loses_client_ca else None)
     return Security(
-        tls=stated.tls if is_tls_off else _fill_section(stated.tls, kept.tls, "client_ca", "ops_port"),
-        auth=stated.auth or kept.auth,
+        tls=tls,
+        auth=auth,
         network_policy=_fill_section(stated.network_policy, kept.network_policy, "clients_from", "metrics_from"),
     )
 

@@ -40,7 +40,8 @@ def plan_defaults(world: ObservedState, diagnosis: Diagnosis) -> WriteDefaults |
     # The certificates of a client CA have no tokens, so authentication would lock their clients out.
     needs = {"tls": needs_tls, "auth": spec.auth is None and spec.client_ca is None}
     sections: Manifest = {name: {} for name, is_needed in needs.items() if is_needed}
-    if not sections or cluster.status.bootstrap is not None or not (is_new(world) or _is_empty(world, diagnosis)):
+    has_existed = cluster.status.bootstrap is not None and bool(cluster.status.bootstrap.cluster_id)
+    if not sections or has_existed or not (is_new(world) or _is_empty(world, diagnosis)):
         return None
     meta = {"name": cluster.name, "namespace": cluster.namespace, "resourceVersion": cluster.resource_version}
     return WriteDefaults({"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": sections})

@@ -295,6 +295,27 @@ async def test_explicit_values_remove_protections_permanently() -> None:
     assert (describe_protections(sim), pods(sim)) == before
 
 
+@pytest.mark.parametrize(("removal", "needs_token"), [({}, True), ({"clientCA": {"enabled": False}}, False)])
+async def test_turning_tls_off_does_not_also_waive_the_credential(removal: dict, needs_token: bool) -> None:
+    sim = Sim(1, spec={"tls": CLIENT_CA})
+    add_client_ca(sim)
+    operator = await sim.run(20)
+    sim.edit(tls={"mode": "Off", **removal})
+    await sim.run(60, operator)
+    assert (stages(sim), sim.auth_state.on) == ({TlsStage.PLAIN}, needs_token)
+
+
+async def test_opt_outs_that_are_removed_just_before_the_bootstrap_do_not_count() -> None:
+    sim = Sim(1, spec=OPT_OUTS)
+    operator = sim.reconciler()
+    while status(sim).bootstrap is None:
+        await sim.run(1, operator)
+    sim.edit(tls=None, auth=None)
+    forbid_exposure(sim)
+    await sim.run(40, operator)
+    assert condition_text(sim, "Secure").startswith("True")
+
+
 async def test_omitted_opt_out_does_not_disable_authentication_that_was_enabled_by_hand() -> None:
     sim = Sim(1, spec=OPT_OUTS)
     operator = await sim.run(20)
