@@ -13,6 +13,8 @@ from tests.e2e.raftcluster import RaftCluster
 from tests.etcd.restarts import workloads
 from tools.kube import network
 
+from oarlock_operator import names
+
 PAUSE_SECONDS = 0.2  # The workloads share the host with Kubernetes and with the load generator.
 
 
@@ -44,7 +46,7 @@ async def undisturbed_clients(
     RaftUser `user`, or by default the administrator's token, if the cluster has one.
     """
     access, wrapper = await asyncio.to_thread(cluster.access), with_cluster_dns(cluster.kube)
-    login = cluster.secret(user) if user else {"username": "admin", "token": access.token}
+    login = cluster.secret(user) if user else {"username": names.ADMIN_TOKEN, "token": access.token}
     endpoints = [access.url(f"{host}.{cluster.namespace}.svc.cluster.local") for host in hosts or [cluster.name]]
     with tempfile.TemporaryDirectory() as directory:
         settings = workloads.Settings(
