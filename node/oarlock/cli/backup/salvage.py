@@ -133,7 +133,7 @@ def _commands_of(entry: Entry) -> Sequence[Command]:
 
 
 def _may_change_access(command: Command, access: AuthState) -> bool:
-    """A revocation of an absent token changes nothing, whoever sent it. The operator logs one before each restart."""
+    """A revocation of an absent token changes nothing, from any sender. The operator logs one before each restart."""
     if not command.of_access:
         return False
     with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):  # The command may be a `UserCommand`.

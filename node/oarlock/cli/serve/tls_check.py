@@ -1,7 +1,7 @@
 """Refuses a start that would turn TLS off because the TLS options are missing, before the member opens its data.
 
 The identity file records the ports on which the member last used TLS. The cluster's URLs cannot replace that record,
-because an https URL may belong to a proxy. They only stand in for it in the data of a release that kept no record.
+because an https URL may belong to a proxy. They replace it only in the data of a release that kept no record.
 
 * Only an omission is refused. `--tls-client off` and `--tls-peer off` state that TLS was turned off on purpose.
 * A permissive port with an http URL does not count as using TLS, so no step of a TLS change needs those options.
