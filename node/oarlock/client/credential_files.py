@@ -87,7 +87,8 @@ def files_in(directory: Directory) -> Files:
             if _ISSUED_TOKEN.fullmatch(directory.path.name):
                 raise CredentialsError("a token was given in place of the path of a credentials directory") from None
             raise CredentialsError(
-                f"the credentials directory {directory.path} cannot be read: {error.strerror}; {HOW_TO_SUPPLY}"
+                f"the credentials directory {directory.path} cannot be read: {error.strerror}; correct the path, or"
+                " create the directory with `oarlock cluster credentials`"
             ) from None
         if set(names).isdisjoint(NAMES):
             raise CredentialsError(

@@ -126,5 +126,5 @@ def _load_or_create_ca(directory: Path, now: datetime.datetime) -> KeyPair:
 def _load_or_create_token(path: Path) -> bytes:
     if not path.exists():
         create_file(path, f"{secrets.token_hex(SECRET_BYTES)}\n".encode())
-        print_note(f"created the cluster token {path}")
+        print_note(f"created the cluster token's file {path}")
     return f"{read_token(path)}\n".encode()

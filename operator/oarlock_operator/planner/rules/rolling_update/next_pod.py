@@ -71,7 +71,7 @@ def _find_obstacle(world: ObservedState, diagnosis: Diagnosis, record: dict[str,
         is_awaited = diagnosis.is_working(pod) and not earlier_faults.is_excused(world, diagnosis, record, pod)
         if is_awaited and not has_stayed_ready(world, pod) and pod_templates.is_updated(world, pod):
             goal = f"stay Ready for {seconds} s first (spec.minReadySeconds)" if pod.ready else "be Ready first"
-            return Obstacle(f"{pod.name} runs the new template and must {goal}", [pod.ordinal])
+            return Obstacle(f"{pod.name} has been restarted and must {goal}", [pod.ordinal])
     return None
 
 
