@@ -101,7 +101,7 @@ def check_auth(observed: ObservedCluster) -> Iterator[Finding]:
             f"{observed.name} requires tokens although it has no spec.auth.",
             AUTH_LEFT_ENABLED_MESSAGE,
             (format_kubectl(observed, f"edit raft/{observed.name}"),),
-            "docs/run/security.md#enable-or-disable-authentication-on-a-cluster-in-use",
+            "docs/run/security.md#opt-out",
         )
 
 

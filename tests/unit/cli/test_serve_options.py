@@ -15,7 +15,7 @@ from oarlock.runtime.memory_sizes import tuning_for
 from oarlock.runtime.settings import NodeSettings
 
 TOKEN = "0123456789abcdef0123456789abcdef"
-DEFAULTS = NodeSettings("a", Path("data"), "http://127.0.0.1:2380", "http://127.0.0.1:2379", TOKEN)
+DEFAULTS = NodeSettings("a", Path("data"), "http://127.0.0.1:2380", "http://127.0.0.1:2379", TOKEN, tls_ports=())
 
 
 def configured(directory: Path, options: str = "", memory_limit: int | None = None) -> ServeConfiguration:
