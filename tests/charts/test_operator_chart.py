@@ -260,10 +260,10 @@ def test_install_yaml_holds_no_test_and_no_monitor() -> None:
 
 @pytest.mark.parametrize(
     ("sample", "name", "plural"),
-    [("three", "three", "raftclusters"), ("single", "single", "raftclusters"), ("user", "web", "raftusers")],
+    [("three", "three", "raftclusters"), ("single", "single", "raftclusters"), ("application", "web", "raftusers")],
 )
 def test_samples_use_only_fields_that_the_crd_defines(sample: str, name: str, plural: str) -> None:
-    (made,) = yaml.safe_load_all((ROOT / f"manifests/samples/{sample}.yaml").read_text())
+    made, *_ = yaml.safe_load_all((ROOT / f"manifests/samples/{sample}.yaml").read_text())
     crd = render()[f"CustomResourceDefinition/{plural}.oarlock.dev"]
     schema = crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
 

@@ -19,9 +19,12 @@ PATIENCE_SECONDS = 60.0
 
 
 async def reason(running: ProcessCluster, name: str, state: str) -> str:
-    """What a member says once it is in that state."""
+    """Returns the reason that a member reports in that state, once it has opened its data."""
     async with asyncio.timeout(PATIENCE_SECONDS):
-        while (status := (await running.statuses()).get(name, {})).get("state") != state:  # noqa: ASYNC110
+        while True:
+            status = (await running.statuses()).get(name, {})
+            if status.get("state") == state and status["reason"] != "reading the snapshot and the log":
+                break
             await asyncio.sleep(0.05)
     reason: str = status["reason"]
     return reason

@@ -46,4 +46,10 @@ STEPS: list[Step] = [
             ("examples/compose/compose.yaml", "command: cluster bootstrap"),
         )
     ),
+    Step(
+        files="docs/reference/python-api.md",
+        old="bootstrap: bool = True",
+        new="bootstrap: bool | None = None",
+        changelog="An embedded member with a token no longer creates a cluster by default.",
+    ),
 ]
