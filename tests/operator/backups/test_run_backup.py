@@ -103,7 +103,7 @@ async def test_restore_rejects_an_invalid_backup_file_with_a_message(tmp_path: p
     """By the command that a person would type; no member hears of it."""
     kept = open_store(DESTINATION, "d", {}, str(tmp_path))
     await kept.create("text", b"state" * 1000)
-    (tmp_path / "token").write_text("token")
+    (tmp_path / "token").write_text("a-token-that-is-long-enough")
     beginning = BootstrapParameters(node_id="a", request_id="r", cluster_id="c", min_voters=1, file="text")
     wanted = JobOrder(action="restore", cluster="demo", destination=DESTINATION, beginning=beginning)
     with pytest.raises(AttemptFailed, match=r"^[^{]*the file is not an Oarlock snapshot"):
