@@ -275,12 +275,14 @@ def _find_last_good(world: ObservedState) -> Manifest:
     if world.cluster.status.held_class_version:  # A rollback must not activate the version that the user is leaving.
         changes["hold_class_version"] = True
     stage = TlsStage(rollout.good_tls_stage or "")
-    return build_template(
+    inputs = (
         world.cluster.with_spec(**changes),
         world.default_image,
         stage if stage and can_reach_peers(world, stage) else choose_stage(world),
         recorded_defaults.read_defaults(world),
-    ).body
+    )
+    mounting = build_template(*inputs, with_credentials=True)
+    return (mounting if mounting.hash == rollout.good_hash else build_template(*inputs)).body
 
 
 def parse_revision(revision: Manifest) -> Manifest:
