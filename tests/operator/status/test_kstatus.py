@@ -53,9 +53,11 @@ async def test_random_changes_become_current_only_when_in_effect(seed: int, monk
             assert await wait_for_result(sim, operator) == "Current"
 
 
-async def test_install_with_authentication_is_current_only_once_tokens_are_required() -> None:
-    sim = AuthSim(1)
-    await installed(sim)
+async def test_enabling_authentication_is_current_only_once_tokens_are_required() -> None:
+    sim = AuthSim(1, enabled=False)
+    operator = await installed(sim)
+    sim.edit(auth={"enabled": True})
+    assert await wait_for_result(sim, operator) == "Current"
     assert sim.auth_state.on
 
 
