@@ -10,7 +10,7 @@ In both cases, none of these members may know of an earlier cluster (safety rule
 cluster rejects writes until it has as many voters as the list has members.
 
 A member with `bootstrap=False`, which is the default if it has a token, never bootstraps. It stays Idle until an
-administrator bootstraps a cluster, either on this member or on another one.
+administrator bootstraps a cluster, either on this member or on a different member.
 """
 
 from __future__ import annotations

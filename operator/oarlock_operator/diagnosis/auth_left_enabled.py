@@ -1,7 +1,7 @@
 """Detects authentication that the operator enabled and that `spec.auth` no longer mentions. This module is pure.
 
-Removing `spec.auth` never disables authentication, because a rollback must not open a store to everyone. The evidence
-is the operator's administrator token in the replicated state, so it survives an upgrade or restart of the operator.
+This applies only to a cluster that has no record of its `spec.auth` (`resources/security_record.py`). The evidence is
+the operator's administrator token in the replicated state, so it survives an upgrade or restart of the operator.
 """
 
 from __future__ import annotations

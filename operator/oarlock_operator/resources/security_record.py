@@ -27,8 +27,8 @@ def build_annotation(cluster: Cluster) -> dict[str, str]:
 def apply_records(world: ObservedState) -> ObservedState:
     """Returns the state with the effective spec. The settings in `status.security` have been applied already."""
     cluster, live, records = world.cluster, world.statefulset, _read_records(world)
-    is_ours = live is not None and (is_owned(live, cluster) or is_orphaned(live, cluster))
-    if live is not None and is_ours and not records and cluster.status.security is None:
+    is_unrecorded = not records and cluster.status.security is None
+    if is_unrecorded and live is not None and (is_owned(live, cluster) or is_orphaned(live, cluster)):
         records = [Security(tls=read_tls(live["spec"]["template"]))]
     for record in records:
         cluster = cluster.with_protections(record)

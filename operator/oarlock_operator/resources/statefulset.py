@@ -19,6 +19,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
 
+from oarlock.base.credentials_directory import DEFAULT_DIRECTORY as CREDENTIALS_DIRECTORY
+
 from .. import names
 from ..api.base import Manifest
 from ..api.common_metadata import build_patch, with_common, with_record
@@ -47,7 +49,6 @@ CERTIFICATE_DIRECTORY = "/etc/oarlock/certificate"
 CLIENT_CA_DIRECTORY = "/etc/oarlock/client-ca"
 USER_CA_DIRECTORY = "/etc/oarlock/user-ca"
 CLIENT_CA_VOLUME, USER_CA_VOLUME, CREDENTIALS_VOLUME = "oarlock-client-ca", "oarlock-user-ca", "oarlock-credentials"
-CREDENTIALS_DIRECTORY = "/var/run/secrets/oarlock"  # where the `oarlock` command looks by default
 NAMESPACE_DIRECTORY = "/etc/oarlock/namespace"
 """This directory stops a member from starting in a Pod that was copied to another namespace.
 
