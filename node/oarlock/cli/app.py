@@ -19,6 +19,7 @@ SECTIONS = {
     "Read and write keys": {
         "get": ("kv.keys", "get"),
         "put": ("kv.keys", "put"),
+        "increment": ("kv.keys", "increment"),
         "delete": ("kv.keys", "delete"),
         "list": ("kv.keys", "list_keys"),
         "watch": ("kv.coordination", "watch"),

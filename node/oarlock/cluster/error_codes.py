@@ -80,6 +80,8 @@ CLIENT_ERRORS: Final = (
         "The `Idempotency-Key` is so old that the cluster cannot tell whether it has already applied the request."
         " The field `key_age_seconds` contains the key's age.",
     ),
+    ErrorCode(409, "not_an_integer", "An increment found a value that is not a decimal signed 64-bit integer."),
+    ErrorCode(409, "integer_overflow", "The result of an increment would not be a signed 64-bit integer."),
     ErrorCode(409, "token_exists", "A token with this name already exists."),
     ErrorCode(409, "access_rights_off", "Tokens cannot be managed on this port while authentication is disabled."),
     ErrorCode(409, "rejected", "A [custom state machine](../machines/write.md) rejected the call."),

@@ -46,6 +46,10 @@ RELEASE_RESERVE_SINCE: Final = 6
 """A lock or a lease can be released while the table of idempotency records is full (rule 30, idempotency records)."""
 PERMISSION_BYTES_SINCE: Final = 6
 """The total size of all permissions is limited (rule 36, replicated permissions)."""
+WRITE_BATCHES_SINCE: Final = 6
+"""The key-value store has the command WriteBatch, whose writes share one idempotency record (rule 30)."""
+INCREMENT_SINCE: Final = 6
+"""The key-value store has the command Increment."""
 OPT_OUT_SINCE: Final = 6
 """Disabling authentication is recorded even if it was never enabled (rule 36, replicated permissions)."""
 

@@ -26,6 +26,8 @@ from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix
 
 MAX_TXN_DEPTH: Final = 129
 """The maximum number of levels in a RangeTxn. Protobuf's parser rejects a request with deeper nesting."""
+MIN_INTEGER: Final = -(1 << 63)
+MAX_INTEGER: Final = (1 << 63) - 1
 
 
 class Put(Struct, frozen=True, array_like=True, tag=1, gc=False):
@@ -354,6 +356,36 @@ class StoreDeadlines(Struct, frozen=True, array_like=True, tag=15, gc=False):
     remaining: tuple[tuple[int, int, int], ...]  # lease, order, milliseconds
 
 
+class Increment(Struct, frozen=True, array_like=True, tag=16, gc=False):
+    """Adds `by` to a value that is a decimal integer from MIN_INTEGER to MAX_INTEGER. A missing key counts as 0.
+
+    An existing key keeps its lease. If the key is created and `ttl_ms` is set, it gets a new lease, as with PutKey.
+
+    Returns OK with the new value, the key's version and its lease ID (see `numbers_of`). Any other status, such as
+    NOT_AN_INTEGER or INTEGER_OVERFLOW, means that nothing changed.
+    """
+
+    key: bytes
+    by: int
+    lease: int = 0
+    ttl_ms: int = 0
+
+
+class RejectedWrite(Struct, frozen=True, array_like=True, gc=False):
+    """Replaces a write that was rejected before the log. Its result is REJECTED, with the error code as the body."""
+
+    code: str
+
+
+class WriteBatch(Struct, frozen=True, array_like=True, tag=17, gc=False):
+    """Applies encoded commands in order. Each has its own result and revision, but they share one idempotency record.
+
+    Returns OK with all results (see `batch_results.py`).
+    """
+
+    writes: tuple[bytes | RejectedWrite, ...]
+
+
 RangeStep: TypeAlias = RangePut | DeleteRange | Readable | RangeTxn
 
 Operation: TypeAlias = (
@@ -372,6 +404,8 @@ Operation: TypeAlias = (
     | Begin
     | Revert
     | StoreDeadlines
+    | Increment
+    | WriteBatch
 )
 
 _encoder = msgspec.msgpack.Encoder()

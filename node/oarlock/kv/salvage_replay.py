@@ -174,6 +174,14 @@ def _footprints(step: kv.Operation | kv.RangeStep | kv.PutKey | kv.DeleteKeys | 
         case kv.Fenced():
             yield _Footprint(_queue(step.name))
             yield from _decoded_footprints(step.payload)
+        case kv.WriteBatch():
+            for write in step.writes:
+                if isinstance(write, bytes):
+                    yield from _decoded_footprints(write)
+        case kv.Increment():
+            yield _Footprint((step.key, ONE_KEY), True)
+            if step.ttl_ms:
+                yield _Footprint(uses_any_key=True)
         case kv.Revert():
             yield from (_Footprint((change.key, ONE_KEY), True, uses_any_key=True) for change in step.changes)
         case kv.Readable():

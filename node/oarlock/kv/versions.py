@@ -73,6 +73,19 @@ def value_at(trees: Trees, tree_key: bytes, key: bytes, meta: bytes) -> bytes:
     return record[RECORD_HEADER_BYTES + len(key) :]
 
 
+def small_value_at(trees: Trees, tree_key: bytes, key: bytes, meta: bytes, max_bytes: int) -> bytes | None:
+    """Works like `value_at`, but returns None for a value of more than `max_bytes`, without reading its pages."""
+    position = tree_key[POSITION].translate(INVERSE)
+    data = trees.txn.get(position, b"", trees.named[REVISIONS])
+    if data.startswith(WHOLE) and crc32c(position + data) == INTACT and type(meta) is not PlainRecord:
+        value = data[_KEY_OFFSET + len(key) : -4]
+    elif data and CHANGES.content_size(trees, position, data) > RECORD_HEADER_BYTES + len(key) + max_bytes:
+        return None
+    else:
+        value = value_at(trees, tree_key, key, meta)
+    return value if len(value) <= max_bytes else None
+
+
 def meta_of(trees: Trees, position: bytes, record: bytes) -> bytes:
     """Returns the record in `keys` that belongs to a record in `revisions`, which need not include its value.
 

@@ -65,7 +65,7 @@ class Status(IntEnum):
     INVALID = 7  # The payload is not a valid command for this state machine.
     COMPACTED = 8  # The requested revision has been compacted.
     FUTURE = 9  # The requested revision does not exist yet.
-    REJECTED = 10  # A command of a custom state machine rejected the request. The body is a Refusal.
+    REJECTED = 10  # A command of a custom state machine rejected the request, with a Refusal. See also WriteBatch.
     FAILED = 11  # A command of a custom state machine raised an exception. The body is a Refusal.
     UNKNOWN_COMMAND = 12  # The active version of the custom state machine has no such command.
     NO_VERSION = 13  # No version of the custom state machine is active yet. The client can retry shortly.
@@ -83,6 +83,8 @@ class Status(IntEnum):
     NOT_YET = 25  # A command of a custom state machine raised NotYet. This status is never in the log.
     TIMED_OUT = 26  # A command of a custom state machine exceeded its time limit. This status is never in the log.
     TOO_MANY_TTL_KEYS = 27
+    NOT_AN_INTEGER = 28
+    INTEGER_OVERFLOW = 29
 
 
 class Result(Struct, frozen=True, array_like=True, gc=False):

@@ -142,6 +142,20 @@ class Consensus:
         await self.read_barrier()  # This member may not have applied the change yet.
         return with_current_permissions(self.node, caller) is not caller
 
+    async def has_version(self, version: int) -> bool:
+        """Returns True if a cluster version is active. It asks the leader only if this member has an older one."""
+        if self.node.active_driver().environment.cluster_version < version:
+            await self.read_barrier()
+        return self.node.environment.cluster_version >= version
+
+    async def require_version(self, version: int, feature: str) -> None:
+        if not await self.has_version(version):
+            message = (
+                f"{feature} needs cluster version {version}, which is not active yet; upgrade all members, and if this"
+                " persists, see the leader's reason in `oarlock member status`"
+            )
+            raise ServiceError("version_not_in_force", message, retryable=True, retry_after_seconds=1.0)
+
     def new_lease_id(self) -> int:
         """Returns a random ID that has 16 hex digits and is positive as a signed 64-bit number."""
         return self.node.host.rng.randrange(1 << 60, 1 << 63)

@@ -187,6 +187,18 @@ STATUS_ERRORS: Final[dict[int, tuple[str, bool, str]]] = {
         False,
         "the limit of 10,000 tokens has been reached; revoke unused tokens",
     ),
+    Status.NOT_AN_INTEGER: (
+        "not_an_integer",
+        False,
+        "the key was not incremented, because its value is not a decimal signed 64-bit integer; put a number such as 0,"
+        " or delete the key",
+    ),
+    Status.INTEGER_OVERFLOW: (
+        "integer_overflow",
+        False,
+        "the key was not incremented, because the result would not fit into a signed 64-bit integer; put a smaller"
+        " number, or delete the key",
+    ),
     Status.INVALID: ("invalid_argument", False, "the key-value store rejected the command as invalid"),
 }
 """Maps a status to a tuple of the error code, whether a retry can succeed, and the message."""

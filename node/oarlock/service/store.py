@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from oarlock.service.consensus import Consensus
+from oarlock.service.kv.batch_reads import BatchReads
+from oarlock.service.kv.batch_writes import BatchWrites
 from oarlock.service.kv.batches import Batches
 from oarlock.service.kv.browsing import Browsing
 from oarlock.service.kv.elections import Elections
@@ -26,6 +28,8 @@ class Store:
         self.keys = Keys(consensus, self.watches)
         self.ranges = Ranges(consensus)
         self.transactions = Transactions(consensus, self.ranges)
+        self.batch_reads = BatchReads(consensus)
+        self.batch_writes = BatchWrites(consensus)
         self.batches = Batches(consensus)
         self.history = History(consensus)
         self.browsing = Browsing(consensus)

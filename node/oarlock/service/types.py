@@ -66,6 +66,13 @@ class DeleteResult(Struct, frozen=True, gc=False):
     revision: int
 
 
+class IncrementResult(Struct, frozen=True, gc=False):
+    value: int
+    revision: int
+    version: int
+    lease: int = 0
+
+
 class LeaseGrant(Struct, frozen=True, gc=False):
     """A lease that was granted or renewed. `revision` is 0 for a renewal, which writes nothing."""
 

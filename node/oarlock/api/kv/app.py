@@ -16,7 +16,7 @@ from oarlock.api.http.errors import ApiError, bad_request
 from oarlock.api.http.fast_path import FastRequest, PreparedCall, has_no_body, is_small
 from oarlock.api.http.request_headers import RequestHeaders
 from oarlock.api.http.request_values import decode_base64, parse_query, unescape
-from oarlock.api.kv import browsing, elections, keys, leases, listing, locks, txn, undo, usage, watch
+from oarlock.api.kv import batches, browsing, elections, keys, leases, listing, locks, txn, undo, usage, watch
 from oarlock.api.kv.keys import PREFIX
 from oarlock.api.limits import Limits
 from oarlock.api.load import routes as load
@@ -28,7 +28,21 @@ from oarlock.service.store import Store
 
 ROUTES: Final[tuple[Route, ...]] = tuple(
     route
-    for module in (keys, listing, browsing, usage, txn, undo, watch, leases, locks, elections, permissions, load)
+    for module in (
+        keys,
+        listing,
+        browsing,
+        usage,
+        txn,
+        batches,
+        undo,
+        watch,
+        leases,
+        locks,
+        elections,
+        permissions,
+        load,
+    )
     for route in module.ROUTES
 )
 RESOURCES: Final = frozenset(route.path.split("/")[2].encode() for route in ROUTES)
@@ -59,6 +73,7 @@ class KvApp(RawApp):
             *bind_routes(browsing.ROUTES, browsing.BrowsingRoutes(self, store)),
             *bind_routes(usage.ROUTES, usage.UsageRoutes(self, store)),
             *bind_routes(txn.ROUTES, txn.TxnRoutes(self, store)),
+            *bind_routes(batches.ROUTES, batches.BatchRoutes(self, store)),
             *bind_routes(undo.ROUTES, undo.UndoRoutes(self, store)),
             *bind_routes(watch.ROUTES, watch.WatchRoutes(self, store)),
             *bind_routes(leases.ROUTES, self._leases),

@@ -1,47 +1,36 @@
-"""Serves `POST /v1/txn` and `POST /v1/batch`. `txn_parser.py` parses their bodies."""
+"""Serves `POST /v1/txn`. `txn_parser.py` parses its body."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, Final, cast
+from typing import Final, cast
 
-from msgspec import UNSET, Meta, Raw, Struct, UnsetType, json
+from msgspec import UNSET, Raw, Struct, UnsetType, json
 
 from oarlock.api.http.asgi import disconnect_of
-from oarlock.api.http.errors import ApiError, bad_request, problem_body, to_problem
+from oarlock.api.http.errors import bad_request
 from oarlock.api.http.fast_path import Response
-from oarlock.api.http.json_body import decode_body, decode_in_steps, max_txn_parts, reserve_parts
+from oarlock.api.http.json_body import decode_in_steps, max_txn_parts, reserve_parts
 from oarlock.api.http.json_values import OptionalText, text_fields
-from oarlock.api.http.request_headers import fence_of
 from oarlock.api.http.responses import json_response
-from oarlock.api.kv.responses import DeleteResponse, KeyResponse, PutResponse, item_json, put_response
-from oarlock.api.kv.txn_parser import Body, If, Then, parse, parse_batch
+from oarlock.api.kv.responses import KeyResponse, item_json
+from oarlock.api.kv.txn_parser import Body, If, Then, parse
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import FENCE, IDEMPOTENCY
-from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, reference_to
+from oarlock.api.routing.route import QueryCheck, Route, Success, json_of
 from oarlock.cluster.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.kv import KeyValue
 from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
 from oarlock.service.context import RequestContext
-from oarlock.service.kv.batches import check_batch
 from oarlock.service.long_operations import Steps, collect, complete, run_steps
 from oarlock.service.store import Store
 from oarlock.service.txn.formats import PREFIX_FORMAT
 from oarlock.service.txn.plans import TxnPlan, plan_transaction
 from oarlock.service.txn.results import BranchDone, DeleteDone, PutDone, StepDone
 from oarlock.service.txn.transactions import FinishedTxn
-from oarlock.service.types import DeleteResult, PutResult
-
-MAX_BATCH_OPERATIONS: Final = 1000
-
-
-class BatchBody(Struct, forbid_unknown_fields=True):
-    """A batch of up to 1,000 operations. Each operation is a `put` without a lease or a TTL, or a `delete`."""
-
-    operations: list[Then]
 
 
 class TxnItem(KeyResponse, kw_only=True):
@@ -75,18 +64,9 @@ class TxnResponse(Struct):
     revision: int
 
 
-_BATCH_RESULT = {"anyOf": [reference_to(name) for name in (PutResponse.__name__, DeleteResponse.__name__, "Problem")]}
-
-
-class BatchResponse(Struct):
-    """A result or an error for each operation. Only an error has the field `code`."""
-
-    results: list[Annotated[Raw, Meta(extra_json_schema=_BATCH_RESULT)]]
-
-
 class TxnRoutes:
     def __init__(self, app: RawApp, store: Store) -> None:
-        self._app, self._transactions, self._batches = app, store.transactions, store.batches
+        self._app, self._transactions = app, store.transactions
 
     async def run_txn(self, request: Request) -> Response:
         body = await self._app.read_body(request)
@@ -127,22 +107,6 @@ class TxnRoutes:
             reads.append(cast(OperationResult, Raw(encoded)))
         return reads
 
-    async def run_batch(self, request: Request) -> Response:
-        operations = decode_body(await self._app.read_body(request), BatchBody, {"operations": Then}).operations
-        if len(operations) > MAX_BATCH_OPERATIONS:
-            raise bad_request(f"a batch can have at most {MAX_BATCH_OPERATIONS} operations")
-        steps = parse_batch(operations, self._app.limits)
-        context = request.headers.write_context(fences=False)
-        results: Sequence[PutResult | DeleteResult | Exception]
-        try:
-            context.fence = fence_of(request.headers)
-        except ApiError as error:  # Oarlock-Fence applies to each operation, so each operation reports the error.
-            check_batch(context.caller, steps)
-            results = [error.with_traceback(None)] * len(steps)
-        else:
-            results = await self._batches.run(context, steps)
-        return json_response(BatchResponse([Raw(_batch_result_json(result)) for result in results]))
-
 
 class _ItemEncoder:
     """Encodes the key-value pairs that a transaction has read.
@@ -177,14 +141,6 @@ def _result_json(step: StepDone, reads: Sequence[OperationResult]) -> OperationR
     return reads[step.read]
 
 
-def _batch_result_json(result: PutResult | DeleteResult | Exception) -> bytes:
-    if isinstance(result, PutResult):
-        return put_response(result)[2]
-    if isinstance(result, DeleteResult):
-        return b'{"deleted":%d,"revision":%d}' % (result.deleted, result.revision)
-    return problem_body(to_problem(result, writes=True))
-
-
 ROUTES: Final = (
     Route(
         "POST",
@@ -198,24 +154,6 @@ ROUTES: Final = (
         body=json_of(Body),
         responses=(
             Success(200, "Whether the comparisons succeeded, and the result of each operation.", json_of(TxnResponse)),
-        ),
-        query_check=QueryCheck.NEVER,
-        writes=True,
-    ),
-    Route(
-        "POST",
-        "/v1/batch",
-        TxnRoutes.run_batch,
-        tag="Transactions",
-        summary="Run a batch of writes",
-        description="Runs up to 1,000 puts and deletes in one request. A batch is not atomic: each operation succeeds"
-        " or fails independently.",
-        parameters=(IDEMPOTENCY, FENCE),
-        body=json_of(BatchBody),
-        responses=(
-            Success(
-                200, "A result or an error for each operation, in the order of the request.", json_of(BatchResponse)
-            ),
         ),
         query_check=QueryCheck.NEVER,
         writes=True,

@@ -30,10 +30,12 @@ _STREAM_DESCRIPTION = (
 def add_routes(schema: Schema, routes: Iterable[Route]) -> Schema:
     """Adds the routes and the models of their bodies to the OpenAPI description `schema`, and returns it."""
     contents: list[Content] = []
+    body_types: list[type] = []
     for route in routes:
         schema["paths"].setdefault(route.path, {})[route.method.lower()] = _describe_route(route)
         contents += [route.body or {}, *(response.content for response in route.responses)]
-    body_types = [body_type for content in contents for types in content.values() for body_type in types]
+        body_types += [model for response in route.responses for model in response.models]
+    body_types += [body_type for content in contents for types in content.values() for body_type in types]
     _, models = msgspec.json.schema_components(body_types, ref_template=SCHEMA_REFERENCE)
     _, problem = models_json_schema([(Problem, "serialization")], ref_template=SCHEMA_REFERENCE.format(name="{model}"))
     schema.setdefault("components", {}).setdefault("schemas", {}).update(models | problem["$defs"])

@@ -60,12 +60,16 @@ def header_parameter(name: str, description: str, *, required: bool = False) -> 
 
 
 class Success(NamedTuple):
-    """A response that is not an error. `headers` maps the name of a header to its description."""
+    """A response that is not an error. `headers` maps the name of a header to its description.
+
+    `models` lists the types to which the content refers only by name.
+    """
 
     status: int
     description: str
     content: Content = MappingProxyType({})
     headers: Mapping[str, str] = MappingProxyType({})
+    models: tuple[type, ...] = ()
 
 
 class QueryCheck(Enum):

@@ -15,7 +15,9 @@ from oarlock.archive.machines import machine_named
 from oarlock.archive.names import BaseName
 from oarlock.archive.reading.reader import Reader
 from oarlock.archive.scratch import scratch_directory
-from oarlock.machine.command import Batch, Result, changes_access, decode_batch, encode_batch
+from oarlock.kv import KvMachine
+from oarlock.kv.batch_results import cut_batch
+from oarlock.machine.command import Batch, Command, Result, changes_access, decode_batch, encode_batch
 from oarlock.machine.environment import Environment
 from oarlock.machine.integrity.verify import machine_name
 from oarlock.raft.log import batch_of
@@ -67,7 +69,7 @@ def apply_entries(
         group = _next_group(entries, done, splits_at_tokens=observer is not None)
         job = state.begin(group)
         job.run(math.inf, float)
-        if revision is not None and (shorter := _up_to(revision, group, job.results)):
+        if revision is not None and (shorter := _up_to(state, revision, group, job.results)):
             job.abort()
             before_cut(shorter[-1].index)
             job = state.begin(shorter)
@@ -89,12 +91,18 @@ def _next_group(entries: Sequence[Entry], start: int, *, splits_at_tokens: bool)
     return group
 
 
-def _up_to(revision: int, entries: Sequence[Entry], results: Sequence[Sequence[Result]]) -> list[Entry]:
+def _up_to(
+    state: Environment, revision: int, entries: Sequence[Entry], results: Sequence[Sequence[Result]]
+) -> list[Entry]:
     """Returns the entries up to the command that reached `revision`, or nothing if no command did."""
     for position, entry_results in enumerate(results):
         for count, result in enumerate(entry_results, 1):
             if result.revision >= revision:
                 batch = decode_batch(entries[position].data)
-                data = encode_batch(Batch(batch.wall_ms, batch.commands[:count]))
+                *commands, last = batch.commands[:count]
+                if result.revision > revision and isinstance(state.machine, KvMachine):
+                    # Without the idempotency key, no record claims to have the results of the whole batch.
+                    last = Command(cut_batch(last.payload, result, revision), by=last.by)
+                data = encode_batch(Batch(batch.wall_ms, (*commands, last)))
                 return [*entries[:position], msgspec.structs.replace(entries[position], data=data)]
     return []

@@ -1,4 +1,4 @@
-"""Implements `oarlock get`, `put`, `delete` and `list`, which read and write keys from a shell."""
+"""Implements `oarlock get`, `put`, `increment`, `delete` and `list`, which read and write keys from a shell."""
 
 from __future__ import annotations
 
@@ -201,6 +201,40 @@ def _value(value: str | None, file: Path | None) -> bytes:
     if value is None or value == "-":
         return read_body(file, "the value", CEILING_REQUEST_BYTES)
     return argument_bytes(value)
+
+
+def increment(
+    key: KeyArgument,
+    endpoint: EndpointOption = DEFAULT_ENDPOINTS,
+    client_token: ClientTokenOption = None,
+    by: Annotated[int, typer.Option("--by", help="The integer to add. It may be negative.")] = 1,
+    ttl: Annotated[
+        float | None, typer.Option("--ttl", help="If the key is created, delete it after this time.", min=1)
+    ] = None,
+    idempotency_key: IdempotencyOption = None,
+    output: OutputOption = Output.TEXT,
+) -> None:
+    """Add to an integer atomically, and print the new value.
+
+    A missing key counts as 0. An existing key keeps its lease or its TTL.
+
+    Examples:
+
+      oarlock increment builds/last
+
+      oarlock increment stock/apples --by -3
+
+      oarlock increment requests/alice --ttl 60     # starts again after a minute
+    """
+    if not (name := key_bytes(key)):
+        raise CommandError("the key is empty", USAGE)
+    body = msgspec.json.encode({"key_b64": name, "by": by} | ({} if ttl is None else {"ttl_seconds": ttl}))
+    client = connect(endpoint, client_token)
+    response = client.write("POST", "/v1/increment", body, headers=_idempotency(idempotency_key, client))
+    if response.status_code != 200:
+        raise call_error(response, write=True)
+    result = response.json()
+    print_change(str(result["value"]), result, output)
 
 
 def delete(

@@ -14,6 +14,7 @@ import msgspec
 from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
 from oarlock.cluster.versions import (
     CHANGE_RECORDS_SINCE,
+    INCREMENT_SINCE,
     KEYS_SINCE,
     LARGE_REQUESTS_SINCE,
     OLD_SAMPLES_SINCE,
@@ -22,10 +23,12 @@ from oarlock.cluster.versions import (
     REVERT_SINCE,
     TRANSACTIONS_SINCE,
     TTL_KEYS_SINCE,
+    WRITE_BATCHES_SINCE,
 )
 from oarlock.kv import commands
-from oarlock.kv.apply import keys, leases, txn
+from oarlock.kv.apply import increments, keys, leases, txn
 from oarlock.kv.apply.store import Work, WritableStore
+from oarlock.kv.batch_results import pack_results
 from oarlock.kv.commands import Operation, decode_operation
 from oarlock.machine import ApplyContext, Result, SessionWithoutVersions, Status
 
@@ -67,6 +70,20 @@ def _apply_fenced(session: KvSession, fenced: commands.Fenced, context: ApplyCon
     return session.apply(fenced.payload, context)
 
 
+def _apply_batch(session: KvSession, batch: commands.WriteBatch, context: ApplyContext) -> Work:
+    revision, changes = session.revision, session.changes
+    results: list[Result] = []
+    for write in batch.writes:
+        if isinstance(write, commands.RejectedWrite):
+            results.append(session.result(Status.REJECTED, write.code.encode()))
+            continue
+        outcome = session.apply(write, context)
+        results.append(outcome if isinstance(outcome, Result) else (yield from outcome))
+        yield
+    session.changes = max(session.changes, changes + len(results))  # Checkpoints must not count this as one put.
+    return session.result(Status.OK, pack_results(revision, results))
+
+
 Handler: TypeAlias = Callable[[KvSession, Any, ApplyContext], Result | Work]
 
 COMMANDS: Final[dict[type[Operation], tuple[int, Handler]]] = {
@@ -85,5 +102,7 @@ COMMANDS: Final[dict[type[Operation], tuple[int, Handler]]] = {
     commands.Begin: (RANGES_SINCE, keys.apply_begin),
     commands.Revert: (REVERT_SINCE, keys.apply_revert),
     commands.StoreDeadlines: (TTL_KEYS_SINCE, leases.apply_store_deadlines),
+    commands.Increment: (INCREMENT_SINCE, increments.apply_increment),
+    commands.WriteBatch: (WRITE_BATCHES_SINCE, _apply_batch),
 }
 """The first cluster version and the handler of each command."""

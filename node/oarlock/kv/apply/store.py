@@ -1,6 +1,7 @@
 """Reads and writes the versions of keys for the command handlers (safety rule 22, store layout).
 
-The revision advances by one for each command that changes keys. The only other command that advances it is Begin.
+The revision advances by one for each command that changes keys, including each command within a WriteBatch. The only
+other command that advances it is Begin.
 """
 
 from __future__ import annotations

@@ -34,6 +34,7 @@ from oarlock.kv.commands import (
     RevokeLease,
     StoreDeadlines,
     Txn,
+    WriteBatch,
     decode_operation,
     queue_key,
 )
@@ -148,6 +149,10 @@ def _effects(operation: Operation, term: int, *, conditional: bool) -> Iterator[
             yield (SubjectKind.LEAVE, operation.token), 0
         case Fenced():
             yield from _effects(decode_operation(operation.payload), term, conditional=conditional)
+        case WriteBatch():
+            for write in operation.writes:
+                if isinstance(write, bytes):
+                    yield from _effects(decode_operation(write), term, conditional=conditional)
 
 
 def _range_effects(txn: RangeTxn, term: int, *, conditional: bool) -> Iterator[tuple[Subject, int]]:

@@ -1,4 +1,4 @@
-"""Implements puts, gets and deletes of single keys, and deletes of prefixes.
+"""Implements puts, gets, increments and deletes of single keys, and deletes of prefixes.
 
 A write's conditions are evaluated when the command is applied, not here. A write is proposed as a Put or Delete command
 if possible, because cluster version 1 already supports those commands. A write that needs newer features becomes a
@@ -14,11 +14,13 @@ from __future__ import annotations
 from functools import partial
 
 from oarlock import kv
+from oarlock.cluster.versions import INCREMENT_SINCE
 from oarlock.kv import KeyValue, encode_delete, encode_put, result_number
 from oarlock.kv.commands import (
     Compare,
     DeleteKeys,
     DeleteRange,
+    Increment,
     Operator,
     PutKey,
     SeeKey,
@@ -45,6 +47,7 @@ from oarlock.service.types import (
     Conditions,
     DeleteResult,
     Freshness,
+    IncrementResult,
     LeaseOption,
     PreparedRead,
     PreparedWrite,
@@ -78,13 +81,13 @@ class Keys:
         lease = lease or LeaseOption()
 
         def command(lease_id: int) -> bytes:
-            return fenced(context, encode(_transaction(conditions, PutKey(key, value, lease_id, lease.ttl_ms))))
+            return fenced(context, encode(conditional_write(conditions, PutKey(key, value, lease_id, lease.ttl_ms))))
 
         # A retry generates a different lease ID, but must still be recognized as the same request.
         identity = command(lease.lease)
         payload = command(self._consensus.new_ttl_key_lease_id()) if lease.ttl_ms else identity
         retry_key, digest = idempotency_of(context, identity)
-        return PreparedWrite(payload, retry_key, digest, caller.number, partial(_txn_put_result, key, lease.lease))
+        return PreparedWrite(payload, retry_key, digest, caller.number, partial(txn_put_result, key, lease.lease))
 
     def prepare_get(
         self, context: RequestContext, key: bytes, revision: int | None = None
@@ -154,6 +157,15 @@ class Keys:
             compacted = seen_revision < oldest_complete_revision(trees) - 1
             return seen_revision > 0 and (revision > seen_revision or compacted)
 
+    async def increment(self, context: RequestContext, key: bytes, by: int, ttl_ms: int) -> IncrementResult:
+        context.usage.key, context.usage.keys = key, 1
+        context.caller.check_write(key)
+        context.caller.check_read(key)  # The result reveals the value.
+        await self._consensus.require_version(INCREMENT_SINCE, "an increment")
+        command = encode(Increment(key, by, self._consensus.new_ttl_key_lease_id() if ttl_ms else 0, ttl_ms))
+        identity = encode(Increment(key, by, 0, ttl_ms))
+        return increment_result(await self._consensus.propose(context, command, grows=True, identity=identity))
+
     async def delete(
         self, context: RequestContext, key: bytes, conditions: Conditions = UNCONDITIONAL, *, missing_ok: bool = False
     ) -> DeleteResult:
@@ -165,7 +177,7 @@ class Keys:
             if missing_ok and result.status == Status.NOT_FOUND:
                 return DeleteResult(0, result.revision)
             return DeleteResult(1, check_ok(result).revision)
-        command = encode(_transaction(conditions, DeleteKeys(key)))
+        command = encode(conditional_write(conditions, DeleteKeys(key)))
         result = check_ok(await self._consensus.propose(context, command, grows=False))
         succeeded, number = numbers_of(result.body)
         if not succeeded:
@@ -192,14 +204,19 @@ def put_result(key: bytes, result: Result) -> PutResult:
     return PutResult(key, status == _CREATED, result.revision, result_number(result.body))
 
 
-def _txn_put_result(key: bytes, lease: int, result: Result) -> PutResult:
+def increment_result(result: Result) -> IncrementResult:
+    value, version, lease = numbers_of(check_ok(result).body)
+    return IncrementResult(value, result.revision, version, lease)
+
+
+def txn_put_result(key: bytes, lease: int, result: Result) -> PutResult:
     succeeded, number, *new_lease = numbers_of(check_ok(result).body)
     if not succeeded:
         raise PreconditionFailed(number, result.revision)
     return PutResult(key, number == 1, result.revision, number, new_lease[0] if new_lease else lease)
 
 
-def _transaction(conditions: Conditions, write: PutKey | DeleteKeys) -> Txn:
+def conditional_write(conditions: Conditions, write: PutKey | DeleteKeys) -> Txn:
     """Builds the transaction for a conditional write.
 
     If a condition is not met, the transaction writes nothing, and only reads the key's current revision.
