@@ -227,8 +227,11 @@ USER_TOKENS = "raftuser."
 neither NAMESPACE nor NAME can contain a dot."""
 
 
-SECOND_TOKEN = "_2"
-"""The suffix in the name of a RaftUser's token after every other rotation. No RaftUser's name has an underscore."""
+SECOND_TOKEN = "__2"
+"""The suffix in the name of a RaftUser's token after every other rotation. No RaftUser's name has an underscore.
+
+The members take both names for one caller (`oarlock.base.token_names`), so a retry may use either token.
+"""
 
 
 def user_tokens(namespace: str, name: str) -> tuple[str, str]:

@@ -33,7 +33,14 @@ from oarlock.machine.auth.users import apply_user_command
 from oarlock.machine.change_records import BY_CLUSTER, BY_TOKEN, anonymous_record
 from oarlock.machine.command import MEMBER, Command, Result, Status, decode_batch
 from oarlock.machine.errors import CannotApply, UnknownEntry, convert_space_errors
-from oarlock.machine.idempotency import MAX_BODY_BYTES, SWEEP_AFTER_COMMAND, SWEEP_AFTER_ENTRY, IdempotencyTable
+from oarlock.machine.idempotency import (
+    MAX_BODY_BYTES,
+    NO_OWNER,
+    SWEEP_AFTER_COMMAND,
+    SWEEP_AFTER_ENTRY,
+    IdempotencyTable,
+    owner_of,
+)
 from oarlock.machine.interface import ApplyContext, StateMachine, StateSummary, Tree, Trees
 from oarlock.machine.records import PAGES, activate_checksums
 from oarlock.machine.shared_transaction import SharedTransaction, abort_if_alive
@@ -246,7 +253,7 @@ class ApplyJob:
                     self._bytes += len(entry.data)
                     token_contexts: dict[int, ApplyContext | None] = {}  # by token number
                     for command in batch.commands:
-                        context, result = unrestricted, None
+                        context, result, owner = unrestricted, None, NO_OWNER
                         if self._access.state.on:
                             if command.by not in token_contexts:
                                 token_contexts[command.by] = self._context_for_token(command.by, unrestricted)
@@ -257,7 +264,8 @@ class ApplyJob:
                             else:
                                 context = token_context
                         if result is None and command.key:
-                            result = self._stored_result(command, context)
+                            owner = owner_of(command.by, self._access.state, version)
+                            result = self._stored_result(command, owner, context)
                         if result is None:
                             if not command.of_access:
                                 outcome = self._session.apply(command.payload, context)
@@ -266,7 +274,7 @@ class ApplyJob:
                                 outcome = self._change_access(command, unrestricted)
                             result = outcome if isinstance(outcome, Result) else (yield from outcome)
                             if command.key:
-                                self._store_result(command, result, context)
+                                self._store_result(command, owner, result, context)
                         results.append(result)
                         self._commands += 1
                         yield
@@ -332,12 +340,12 @@ class ApplyJob:
             return apply_user_command(self._access, change, command.by, context)
         return self._access.apply(command, context)
 
-    def _stored_result(self, command: Command, context: ApplyContext) -> Result | None:
+    def _stored_result(self, command: Command, owner: bytes, context: ApplyContext) -> Result | None:
         """Returns None if the command's idempotency key is new. Otherwise returns the stored result or a rejection.
 
         See safety rule 30 (idempotency records).
         """
-        result = self._records.lookup(command, context.time_ms, context.wall_ms)
+        result = self._records.lookup(command, owner, context.time_ms, context.wall_ms)
         if result is not None and result.status == Status.KEYS_FULL and self._may_use_reserve(command, context):
             return None
         return result
@@ -346,7 +354,7 @@ class ApplyJob:
         is_active = context.cluster_version >= RELEASE_RESERVE_SINCE
         return is_active and not command.of_access and self._session.is_release(command.payload)
 
-    def _store_result(self, command: Command, result: Result, context: ApplyContext) -> None:
+    def _store_result(self, command: Command, owner: bytes, result: Result, context: ApplyContext) -> None:
         if result.status not in TRANSIENT and self._records.has_space_for(result):
-            self._records.store(command, result, context.time_ms, context.cluster_version)
+            self._records.store(command, owner, result, context.time_ms, context.cluster_version)
             self._records.sweep(context.time_ms, SWEEP_AFTER_COMMAND)

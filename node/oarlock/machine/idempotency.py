@@ -7,23 +7,29 @@ Invariants (safety rule 30, idempotency records):
   transaction. MAX_RECORDS and LIFETIME_MS are fixed by the cluster version. Expired records are removed as each log
   entry is applied.
 * An expired record is treated as absent, even if it has not been removed yet.
+* From cluster version 6 on, a record belongs to the caller that created it, and other callers do not see it. A record
+  that was created earlier, or while authentication was disabled, has no owner. Every caller sees it, because any of
+  them may be retrying that write. For the same reason, a command sees all records while authentication is disabled.
 
-The table uses two trees. The records tree maps each key to its record. The expiry tree is an index of (big-endian
-expiry time, key) with empty values, so that the oldest records sort first.
+The table uses two trees. The records tree maps each key, followed by its owner if it has one, to its record. The expiry
+tree is an index of (big-endian expiry time, key and owner) with empty values, so that the oldest records sort first.
 """
 
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from hashlib import blake2b
 
 import msgspec
 from msgspec import Struct
 
-from oarlock.cluster.versions import LARGE_REQUESTS_SINCE
+from oarlock.base.token_names import caller_of
+from oarlock.cluster.versions import LARGE_REQUESTS_SINCE, PRIVATE_IDEMPOTENCY_KEYS_SINCE
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE, read_position
+from oarlock.machine.auth.tokens import AuthState
 from oarlock.machine.checksums import damaged, decoded
-from oarlock.machine.command import Command, Result, Status
+from oarlock.machine.command import MEMBER, Command, Result, Status
 from oarlock.machine.errors import RecordDamaged
 from oarlock.machine.interface import Trees
 from oarlock.machine.records import RecordTree
@@ -62,6 +68,10 @@ SWEEP_AFTER_ENTRY = 64
 _DIGEST_BYTES = 16
 _MODULUS = 1 << (8 * _DIGEST_BYTES)
 
+NO_OWNER = b""
+ANY_OWNER = b"\xff"
+"""The first byte of every owner, which never occurs in a key because it is not valid in UTF-8."""
+
 _RECORDS = RecordTree(RECORDS)
 _EXPIRY = RecordTree(EXPIRY, plain_sizes=(0,))
 
@@ -86,6 +96,43 @@ def uuid7_ms(key: str) -> int | None:
     """Returns the timestamp of a UUIDv7 in Unix milliseconds (RFC 9562, section 5.7), or None for any other key."""
     match = _UUID7.match(key)
     return int(match[1] + match[2], 16) if match else None
+
+
+def owner_of(by: int, access: AuthState, cluster_version: int) -> bytes:
+    """Returns the owner of the records that the valid token number `by` sees and creates.
+
+    ANY_OWNER sees all records, and creates records without an owner.
+    """
+    if cluster_version < PRIVATE_IDEMPOTENCY_KEYS_SINCE or not access.switched_at:
+        return NO_OWNER
+    if not access.on:
+        return ANY_OWNER
+    return _named_owner("" if by == MEMBER else access.numbers[by].name)
+
+
+@lru_cache(maxsize=1024)
+def _named_owner(token_name: str) -> bytes:
+    return ANY_OWNER + blake2b(caller_of(token_name).encode(), digest_size=8).digest()
+
+
+def _stored_key(key: bytes, owner: bytes) -> bytes:
+    return key if owner == ANY_OWNER else key + owner
+
+
+def _record_across_switch(trees: Trees, command: Command, owner: bytes, time_ms: int) -> IdempotencyRecord | None:
+    """Returns the unexpired record that an earlier attempt may have created under a different form of ownership."""
+    key = command.key.encode()
+    if owner == ANY_OWNER:
+        records = (decoded(_decoder, data) for _, data in _RECORDS.scan(trees, prefix=key + ANY_OWNER))
+        unexpired = (record for record in records if record.expires_ms > time_ms)
+        return next((record for record in unexpired if record.fingerprint == command.fingerprint), None)
+    return _unexpired_record(trees, key, time_ms) if owner else None
+
+
+def _unexpired_record(trees: Trees, stored_key: bytes, time_ms: int) -> IdempotencyRecord | None:
+    data = _RECORDS.get(trees, stored_key)
+    record = None if data is None else decoded(_decoder, data)
+    return record if record is not None and record.expires_ms > time_ms else None
 
 
 class IdempotencyTable:
@@ -127,7 +174,7 @@ class IdempotencyTable:
     def digest_bytes(self) -> bytes:
         return self._digest.to_bytes(_DIGEST_BYTES, "big")
 
-    def lookup(self, command: Command, time_ms: int, wall_ms: int) -> Result | None:
+    def lookup(self, command: Command, owner: bytes, time_ms: int, wall_ms: int) -> Result | None:
         """Looks up the command's idempotency key. Returns the stored result or a rejection if the command must not run.
 
         Returns None if the caller should apply the command. The caller must then pass the command's result to `store`.
@@ -135,14 +182,17 @@ class IdempotencyTable:
         key = command.key.encode()
         if len(key) > MAX_KEY_BYTES:
             return Result(Status.INVALID, 0)
+        key, record = _stored_key(key, owner), None
         data = _RECORDS.get(self._trees, key)
-        if data is not None:
-            record = decoded(_decoder, data)
-            if record.expires_ms > time_ms:
-                if record.fingerprint != command.fingerprint:
-                    return Result(Status.KEY_REUSED, 0)
-                return Result(record.status, record.revision, record.body)
+        if data is not None and (record := decoded(_decoder, data)).expires_ms <= time_ms:
             self._remove(key, data, record.expires_ms)
+            record = None
+        if record is None and owner:
+            record = _record_across_switch(self._trees, command, owner, time_ms)
+        if record is not None:
+            if record.fingerprint != command.fingerprint:
+                return Result(Status.KEY_REUSED, 0)
+            return Result(record.status, record.revision, record.body)
         # If a UUIDv7 key is older than LIFETIME_MS, it may have been used for a write whose record has expired.
         created_ms = uuid7_ms(command.key)
         if created_ms is not None and created_ms + LIFETIME_MS < wall_ms:
@@ -155,8 +205,8 @@ class IdempotencyTable:
         """Returns False only for a release that was applied although the table is full."""
         return self.count < MAX_RECORDS or (result.status == Status.OK and self.count < MAX_RECORDS + RESERVED_RECORDS)
 
-    def store(self, command: Command, result: Result, time_ms: int, cluster_version: int) -> None:
-        key = command.key.encode()
+    def store(self, command: Command, owner: bytes, result: Result, time_ms: int, cluster_version: int) -> None:
+        key = _stored_key(command.key.encode(), owner)
         expires_ms = time_ms + LIFETIME_MS
         is_raised = cluster_version >= LARGE_REQUESTS_SINCE and not self._counts_bytes
         body = result.body if len(result.body) <= (MAX_TXN_BODY_BYTES if is_raised else self._body_bytes) else b""
@@ -196,10 +246,13 @@ class IdempotencyTable:
             self._running_sum.add(key, difference, difference > 0)
 
 
-def has_record(trees: Trees, key: str, time_ms: int) -> bool:
-    """Returns True if the key has an unexpired record."""
-    data = _RECORDS.get(trees, key.encode()[: MAX_KEY_BYTES + 1])
-    return data is not None and decoded(_decoder, data).expires_ms > time_ms
+def has_record(trees: Trees, command: Command, owner: bytes, time_ms: int) -> bool:
+    """Returns True if `IdempotencyTable.lookup` would find a record for the command."""
+    key = command.key.encode()
+    if len(key) > MAX_KEY_BYTES:
+        return False
+    own = _unexpired_record(trees, _stored_key(key, owner), time_ms)
+    return (own or _record_across_switch(trees, command, owner, time_ms)) is not None
 
 
 def rejects_new_key(key: str, wall_ms: int, records: int, kept_bytes: int) -> bool:

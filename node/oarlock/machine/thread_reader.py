@@ -59,13 +59,15 @@ class ThreadReader:
         """Predicts whether the command will be skipped because of its idempotency key.
 
         That happens if the key already has a stored result, or if the key is new and would be rejected. `new_records`
-        and `new_bytes` are the count and the size of the idempotency records that unapplied entries will add.
+        and `new_bytes` are the count and the size of the idempotency records that unapplied entries will add. The
+        command's token must be valid.
         """
-        txn = self.trees.txn
+        txn, state = self.trees.txn, self._state
+        owner = idempotency.owner_of(command.by, state.access, state.position.cluster_version)
         with self.lock:
             if self._kept_bytes is None:
                 self._kept_bytes = applied_metadata.read_result_bytes(txn, self._own.state)
-            if idempotency.has_record(with_own_trees(self.trees), command.key, time_ms):
+            if idempotency.has_record(with_own_trees(self.trees), command, owner, time_ms):
                 return True
-        records = self._state.position.records + new_records
+        records = state.position.records + new_records
         return idempotency.rejects_new_key(command.key, wall_ms, records, self._kept_bytes + new_bytes)

@@ -205,7 +205,7 @@ class TypedExecutor:
             self._base = writer.base
             self._appended.append(_Appended(index, writer, plan.has_own_work))
             self._include(writer)
-            self.waits.changed(writer.rows.rows, writer.keys)
+            self.waits.changed(writer.rows.rows, [key for key, _ in writer.keys])
 
     def abandon(self, time_ms: int, stack: str) -> None:
         plan, self._plan = self._plan, None

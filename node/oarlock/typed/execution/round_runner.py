@@ -50,7 +50,7 @@ class Running(Struct, frozen=True, gc=False):
 class Unapplied(NamedTuple):
     """The idempotency records of commands that the leader has executed, but whose log entries are not applied yet."""
 
-    keys: set[str]
+    keys: set[tuple[str, int]]  # each with its token number
     kept_bytes: int
 
 
@@ -130,10 +130,10 @@ class RoundRunner:
         That is the case if the client's token will be rejected. It is also the case if the idempotency key determines
         the result, as it does when the command is a retry.
         """
-        assignment, writer, key = self.assignment, self.writer, command.key
+        assignment, writer, key = self.assignment, self.writer, (command.key, command.by)
         if self._reader.rejects_token(command, assignment.wall_ms):
             return True
-        if not key:
+        if not command.key:
             return False
         if key in writer.keys or key in unapplied.keys:
             return True

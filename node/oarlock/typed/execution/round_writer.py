@@ -29,7 +29,7 @@ class RoundWriter:
     def __init__(self, term: int, serials: Iterator[int], base: Base, rows: Overlay, assignment: Assignment) -> None:
         self.round = Round()
         self.base, self.rows = base, rows
-        self.keys: dict[str, None] = {}  # the idempotency keys that get a record
+        self.keys: dict[tuple[str, int], None] = {}  # the idempotency keys that get a record, with their token numbers
         self.kept_bytes = 0
         self.is_large = False  # If this is set, the round must end, and must be applied before the next one starts.
         self._term, self._serials = term, serials
@@ -51,7 +51,7 @@ class RoundWriter:
         if len(body) > KEPT_RESULT_BYTES:
             self.round.bodies[position], body = body, b""
         if command.key and counts:
-            self.keys[command.key] = None
+            self.keys[command.key, command.by] = None
             self.kept_bytes += len(body)
         self.rows.write(changes)
         executed = self.executed(name, status, body, changes, counts=counts)
