@@ -6,6 +6,7 @@ import pytest
 from tests.operator.controller.support import AuthSim
 from tests.operator.fake.cluster import Crash
 
+from oarlock.base.token_names import caller_of
 from oarlock_operator import names
 from oarlock_operator.planner.user_token_rotation import OVERLAP
 
@@ -109,3 +110,8 @@ async def test_invalid_end_of_the_overlap_revokes_the_old_token(sim: RotatingSim
     sim.objects["Secret", "web"]["metadata"]["annotations"][names.OVERLAP_ANNOTATION] = "later"
     await sim.run(3)
     assert sim.accepts(old, sim.token()) == [False, True]
+
+
+def test_both_names_are_one_caller() -> None:
+    """A retry may use either token, and must not be applied twice."""
+    assert {caller_of(name) for name in names.user_tokens("prod", "web-2")} == {"raftuser.prod.web-2"}
