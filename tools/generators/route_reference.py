@@ -11,10 +11,11 @@ from tools.generators.reference import MARKED
 
 from oarlock.api.client_routes import client_app
 from oarlock.api.framework.app_factory import STRICT_QUERY
+from oarlock.api.http.strict_writes import WRITE_HEADERS
 from oarlock.api.kv import app as kv_app
 from oarlock.api.limits import Limits
 from oarlock.api.machine import app as machine_app
-from oarlock.api.routing.route import QueryCheck, Route
+from oarlock.api.routing.route import Route
 from oarlock.kv import KvMachine
 from oarlock.runtime.node import Node
 
@@ -27,13 +28,14 @@ def render(page: str) -> str:
         "machine_routes": [_raw_row(route) for route in machine_app.ROUTES if route not in shared],
         "shared_routes": [*_fastapi_rows(), *map(_raw_row, shared)],
     }
-    heading = "| Route | Purpose | Query parameters | Success status |\n|---|---|---|---|\n"
+    heading = "| Route | Purpose | Query parameters and headers | Success status |\n|---|---|---|---|\n"
     return MARKED.sub(lambda match: match[1] + heading + "".join(rows[match[2]]) + match[3], page)
 
 
 def _raw_row(route: Route) -> str:
-    names = None if route.query_check is QueryCheck.NEVER else route.query_names
-    return _row(route.label, route.summary.format(name="`{name}`"), names, [one.status for one in route.responses])
+    summary, statuses = route.summary.format(name="`{name}`"), [one.status for one in route.responses]
+    headers = [WRITE_HEADERS[name] for name in route.header_names if name in WRITE_HEADERS]
+    return _row(route.label, summary, [*route.query_names, *headers], statuses)
 
 
 def _fastapi_rows() -> list[str]:
@@ -41,13 +43,14 @@ def _fastapi_rows() -> list[str]:
     rows = []
     for route in client_app(node, Limits(), list).routes:
         if isinstance(route, APIRoute) and route.include_in_schema:
-            names = [one.alias for one in route.dependant.query_params] if STRICT_QUERY in route.dependencies else None
             (method,) = route.methods or ()
+            is_strict = method not in ("GET", "HEAD") or STRICT_QUERY in route.dependencies
+            names = [one.alias for one in route.dependant.query_params] if is_strict else None
             rows.append(_row(f"{method} {route.path}", route.summary or "", names, [route.status_code or 200]))
     return rows
 
 
 def _row(label: str, summary: str, names: Iterable[str] | None, statuses: Iterable[int]) -> str:
     """Formats one route. `names` is None if the route ignores its query string."""
-    query = "Ignored" if names is None else ", ".join(f"`{name}`" for name in sorted(names)) or "None"
+    query = "Ignored" if names is None else ", ".join(f"`{name}`" for name in sorted(names, key=str.swapcase)) or "None"
     return f"| `{label}` | {summary} | {query} | {', '.join(map(str, statuses))} |\n"

@@ -18,7 +18,8 @@ from tests.support.process_cluster import cluster
 CALLS = [
     ("kv/range", '{"key":"YQ=="}'),
     ("kv/range", ""),
-    ("kv/put", '{"key":"YQ==","value":"MQ==","unknown":[1,{}],"lease":null}'),
+    ("kv/put", '{"key":"YQ==","value":"MQ==","unknown":null,"lease":null}'),
+    ("kv/range", '{"key":"YQ==","unknown":[1,{}]}'),
     ("kv/put", '{"key":"YQ","value":"-_8","prevKv":true}'),
     ("kv/put", '{"key":"Yg==","value":"YWJj\\nYWJj"}'),
     ("kv/range", '{"key":"YQ==","rangeEnd":"eg==","sortOrder":"DESCEND","sort_target":3,"limit":1.0}'),

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 import pytest
-from hypothesis import example, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.property.fuzz_support import bends, mutated
 from tests.support.in_process_member import TOKEN, RunningMember, running_member
@@ -74,16 +74,6 @@ CALLS = {
     "snapshot's head": Call("client", "HEAD", "/v1/snapshot", frozenset({"fresh"})),
     "take a snapshot": Call("peer", "POST", "/admin/snapshot", frozenset(), headers=BEARER),
     "barrier": Call("peer", "GET", "/admin/barrier", frozenset({"timeout_seconds"}), headers=BEARER),
-}
-LENIENT_POSTS = {  # the body of each request, and its result
-    "/v1/leases": (b'{"ttl_seconds": 600}', (201, "")),
-    "/v1/leases/{lease}/keepalive": (b"", (404, "lease_not_found")),
-    "/v1/txn": (b'{"then": [{"get": "a"}]}', (200, "")),
-    "/v1/batch": (b'{"operations": []}', (200, "")),
-    "/v1/compact": (b'{"revision": 1000000000}', (400, "future_revision")),
-    "/v1/locks/{name}": (b'{"lease": "1"}', (404, "lease_not_found")),
-    "/v1/locks/{name}/keepalive": (b'{"token": 1}', (412, "stale_fence")),
-    "/v1/elections/{name}": (b'{"lease": "1"}', (404, "lease_not_found")),
 }
 NAMES = sorted(frozenset[str]().union(*(call.parameters for call in CALLS.values())))
 
@@ -192,21 +182,10 @@ def test_each_parameter_is_validated_where_known_and_rejected_elsewhere(world: W
             assert found <= REFUSED, parameter
 
 
-@pytest.mark.parametrize("path", LENIENT_POSTS)
-@settings(max_examples=20, deadline=None, derandomize=True)
-@given(query=strings.filter(lambda query: b"name_b64=" not in query))
-@example(query=b"dry_run=true")
-def test_post_routes_of_the_store_ignore_their_query_string(world: World, path: str, query: bytes) -> None:
-    body, expected = LENIENT_POSTS[path]
-    call = Call("client", "POST", path.format(lease=1, name="a"), frozenset(), body=body)
-    assert world._replace(hasty=world.client).ask(call, query) == expected
-
-
-def test_every_other_route_of_the_store_rejects_an_unknown_parameter(world: World) -> None:
+def test_every_route_of_the_store_rejects_an_unknown_parameter(world: World) -> None:
     for route in ROUTES:
-        if route.method != "POST" or route.path not in LENIENT_POSTS:
-            call = Call("client", route.method, route.path.format(key="a", lease=1, name="a"), frozenset())
-            assert world.ask(call, b"dry_run=true") == (400, "unknown_parameter"), route.label
+        call = Call("client", route.method, route.path.format(key="a", lease=1, name="a"), frozenset())
+        assert world.ask(call, b"dry_run=true") == (400, "unknown_parameter"), route.label
     for path in ("/v1/locks", "/v1/locks/keepalive", "/v1/elections"):
         call = Call("client", "POST", path, frozenset(), b"name_b64=YQ&")
         assert world.ask(call, b"dry_run=true") == (400, "unknown_parameter"), path

@@ -13,7 +13,9 @@ from typing import Final
 
 from oarlock.api.framework.middleware import RouteName
 from oarlock.api.http.asgi import NO_BODY_TIMEOUT, Receive, Scope, Send, respond
-from oarlock.api.http.errors import BodyRejected
+from oarlock.api.http.errors import ApiError, BodyRejected
+from oarlock.api.http.request_values import parse_query
+from oarlock.api.http.strict_writes import check_write_headers
 from oarlock.api.limits import Limits
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
@@ -35,6 +37,11 @@ class ReceiveBackup:
         digest = scope["path"].removeprefix(BACKUPS)
         if not _DIGEST.fullmatch(digest):
             raise BodyRejected("invalid_argument", "the path must end with the file's SHA-256 digest in lowercase hex")
+        try:
+            parse_query(scope["query_string"], frozenset())
+            check_write_headers(name for name, _ in scope["headers"])
+        except ApiError as unsupported:
+            raise BodyRejected(unsupported.code, unsupported.detail) from None
         length = dict(scope["headers"]).get(b"content-length")
         if length is None:
             detail = "Content-Length is required, because the member first checks that the backup fits on its disk"

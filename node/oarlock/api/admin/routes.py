@@ -106,7 +106,7 @@ def audit_as(action: str) -> Callable[[Request], Awaitable[None]]:
     tags=["Cluster"],
     summary="Bootstrap a cluster",
     response_model=BootstrapResponse,
-    dependencies=[STRICT_QUERY, Depends(audit_as("bootstrap"))],
+    dependencies=[Depends(audit_as("bootstrap"))],
 )
 async def bootstrap(request: Request, body: BootstrapRequest) -> Response:
     """Makes this Idle member the first voter of a new cluster. With `restore`, the cluster starts from a backup
@@ -139,7 +139,7 @@ async def bootstrap(request: Request, body: BootstrapRequest) -> Response:
     tags=["Cluster"],
     summary="Change the membership",
     response_model=ConfigurationResponse,
-    dependencies=[STRICT_QUERY, Depends(audit_as("change_members"))],
+    dependencies=[Depends(audit_as("change_members"))],
 )
 async def configuration(request: Request, body: ConfigurationRequest, timeout_seconds: Timeout = None) -> Response:
     """Replaces the voters and learners of the cluster. `if_config` must be the ID of the latest configuration.
@@ -157,7 +157,7 @@ async def configuration(request: Request, body: ConfigurationRequest, timeout_se
     tags=["Cluster"],
     summary="Transfer leadership",
     response_model=TransferResponse,
-    dependencies=[STRICT_QUERY, Depends(audit_as("transfer_leadership"))],
+    dependencies=[Depends(audit_as("transfer_leadership"))],
 )
 async def transfer(request: Request, body: TransferRequest, timeout_seconds: Timeout = None) -> Response:
     """Transfers leadership to the voter `target`, and returns the new leader and its term. Only the leader serves
@@ -175,7 +175,6 @@ async def transfer(request: Request, body: TransferRequest, timeout_seconds: Tim
     tags=["Snapshots"],
     summary="Take a snapshot",
     response_model=SnapshotResponse,
-    dependencies=[STRICT_QUERY],
 )
 async def snapshot(request: Request) -> Response:
     """Takes a snapshot on this member, and returns its log index, term, size and digest once it is durable."""
@@ -204,7 +203,7 @@ async def backup(request: Request, fresh: Fresh = True) -> Response:
     tags=["Member"],
     summary="Move the member's clients to other members",
     response_model=DrainResponse,
-    dependencies=[STRICT_QUERY, Depends(audit_as("drain_member"))],
+    dependencies=[Depends(audit_as("drain_member"))],
 )
 async def drain(request: Request, body: DrainRequest) -> Response:
     """Makes the readiness probe fail, and sends the member's clients away after `delay_seconds`. The response
@@ -220,7 +219,7 @@ async def drain(request: Request, body: DrainRequest) -> Response:
     tags=["Member"],
     summary="Return the free space in the state file to the file system",
     response_model=DefragmentResponse,
-    dependencies=[STRICT_QUERY, Depends(audit_as("defragment"))],
+    dependencies=[Depends(audit_as("defragment"))],
 )
 async def defragment(request: Request) -> Response:
     """Replaces this member's state file by a compact copy while the member keeps serving, and returns the file's
@@ -235,7 +234,7 @@ async def defragment(request: Request) -> Response:
     tags=["Member"],
     summary="Clear the alarm of a repair that changed results",
     response_model=ClearAlarmResponse,
-    dependencies=[STRICT_QUERY, Depends(audit_as("clear_alarm"))],
+    dependencies=[Depends(audit_as("clear_alarm"))],
 )
 async def clear_alarm(request: Request) -> Response:
     """Durably clears `storage.repair_alarm` in this member's status. The data does not change."""
@@ -248,7 +247,7 @@ async def clear_alarm(request: Request) -> Response:
     tags=["Member"],
     summary="Reset the member",
     response_model=ResetResponse,
-    dependencies=[STRICT_QUERY, Depends(audit_as("reset_member"))],
+    dependencies=[Depends(audit_as("reset_member"))],
 )
 async def reset(request: Request, body: ResetRequest) -> Response:
     """Quarantines the member's data, and makes the member Idle with a new node ID.
@@ -266,7 +265,7 @@ async def reset(request: Request, body: ResetRequest) -> Response:
     tags=["Quorum recovery"],
     summary="Freeze the member",
     response_model=FrozenResponse,
-    dependencies=[STRICT_QUERY, Depends(audit_as("freeze_member"))],
+    dependencies=[Depends(audit_as("freeze_member"))],
 )
 async def freeze(request: Request, body: FreezeRequest, timeout_seconds: Timeout = None) -> Response:
     """Stops the member from voting and from serving clients, until it is unfrozen or its cluster is recovered.
@@ -283,7 +282,7 @@ async def freeze(request: Request, body: FreezeRequest, timeout_seconds: Timeout
     tags=["Quorum recovery"],
     summary="Unfreeze the member",
     status_code=204,
-    dependencies=[STRICT_QUERY, Depends(audit_as("unfreeze_member"))],
+    dependencies=[Depends(audit_as("unfreeze_member"))],
 )
 async def unfreeze(request: Request, body: UnfreezeRequest) -> Response:
     """Lets a frozen member participate in its cluster again. `request_id` must match the latest freeze request."""
@@ -296,7 +295,7 @@ async def unfreeze(request: Request, body: UnfreezeRequest) -> Response:
     tags=["Quorum recovery"],
     summary="Recover the cluster from this member",
     response_model=RecoverResponse,
-    dependencies=[STRICT_QUERY, Depends(audit_as("recover_cluster"))],
+    dependencies=[Depends(audit_as("recover_cluster"))],
 )
 async def recover(request: Request, body: RecoverRequest) -> Response:
     """Creates a new cluster from this member's data, with this member as its first voter. Use it after the old
@@ -311,7 +310,6 @@ async def recover(request: Request, body: RecoverRequest) -> Response:
     tags=["Member"],
     summary="Store the UIDs of the member's Pod and volume",
     status_code=204,
-    dependencies=[STRICT_QUERY],
 )
 async def notes(request: Request, body: NotesRequest) -> Response:
     """Stores the UIDs of the member's Pod and volume, which `GET /admin/status` then reports to the operator."""
@@ -324,7 +322,6 @@ async def notes(request: Request, body: NotesRequest) -> Response:
     tags=["Authentication"],
     summary="Enable or disable authentication",
     response_model=AuthResponse,
-    dependencies=[STRICT_QUERY],
 )
 async def access(request: Request, body: AuthRequest) -> Response:
     """Sets whether the client port requires a token. Enabling authentication also issues a token for an

@@ -24,6 +24,7 @@ from starlette.requests import ClientDisconnect
 from oarlock.api.http.asgi import CACHE_CONTROL, CLIENT_CLOSED
 from oarlock.api.http.errors import ApiError, bad_request, problem_body, to_problem
 from oarlock.api.http.json_body import DuplicateKey, loads
+from oarlock.api.http.strict_writes import check_no_body, check_write_headers
 from oarlock.api.limits import Limits
 from oarlock.api.routing.route import reference_to
 from oarlock.runtime.errors import RequestError
@@ -123,6 +124,7 @@ async def _reject_unknown_parameters(request: Request) -> None:
 
 
 STRICT_QUERY = Depends(_reject_unknown_parameters)
+"""The dependency of a read that rejects unknown query parameters. Routes that write always do."""
 
 
 async def with_timeout(work: Awaitable[T], seconds: float, operation: str, *, changes: bool = True) -> T:
@@ -159,14 +161,20 @@ class _Route(APIRoute):
 
         async def handle(request: Request) -> Response:
             request = _Request(request.scope, request.receive)
-            if self.body_field is None and request.method not in ("GET", "HEAD"):
-                try:  # An incomplete request must change nothing, even on a route that ignores the body.
-                    await request.body()
+            if request.method not in ("GET", "HEAD") and self.include_in_schema:  # Hidden routes only return errors.
+                try:
+                    await self._check_write(request)
                 except ClientDisconnect:
                     return Response(status_code=CLIENT_CLOSED)
             return await handler(request)
 
         return handle
+
+    async def _check_write(self, request: Request) -> None:
+        await _reject_unknown_parameters(request)
+        check_write_headers(name for name, _ in request.scope["headers"])
+        if self.body_field is None:  # An incomplete request must change nothing, even on a route without a body.
+            check_no_body(await request.body())
 
 
 async def _on_error(request: Request, error: Exception) -> Response:

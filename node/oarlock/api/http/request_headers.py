@@ -8,19 +8,19 @@ from typing import Final
 from oarlock.api.http.asgi import Scope
 from oarlock.api.http.errors import ApiError, bad_request
 from oarlock.api.http.request_values import idempotency_key, request_id, unescape
+from oarlock.api.http.strict_writes import WRITE_HEADERS
 from oarlock.service.context import RequestContext
 from oarlock.service.types import Fence
 
 ID_LINE: Final = b"x-request-id: %s\r\n"
 
-_WRITE_OPTIONS: Final = frozenset({b"if-match", b"if-none-match", b"idempotency-key", b"oarlock-fence"})
-_SINGLE: Final = _WRITE_OPTIONS | {b"last-event-id", b"authorization", b"oarlock-details"}
+_WRITE_OPTIONS: Final = frozenset(WRITE_HEADERS)
+_SINGLE: Final = _WRITE_OPTIONS | {b"last-event-id", b"authorization"}
 _KNOWN: Final = _SINGLE | {
     b"accept",
     b"content-encoding",
     b"content-length",
     b"oarlock-heartbeat",
-    b"oarlock-queue-entry",
     b"upgrade",
     b"x-request-id",
 }

@@ -16,6 +16,7 @@ from oarlock.api.http.errors import ApiError, bad_request
 from oarlock.api.http.fast_path import FastRequest, PreparedCall, has_no_body, is_small
 from oarlock.api.http.request_headers import RequestHeaders
 from oarlock.api.http.request_values import decode_base64, parse_query, unescape
+from oarlock.api.http.strict_writes import check_no_body, check_write_headers
 from oarlock.api.kv import browsing, elections, keys, leases, listing, locks, txn, undo, usage, watch
 from oarlock.api.kv.keys import PREFIX
 from oarlock.api.limits import Limits
@@ -107,19 +108,24 @@ class KvApp(RawApp):
         if path[:_PREFIX_BYTES] == PREFIX:
             if method == "GET":
                 return not scope["query_string"] and path != PREFIX and has_no_body(scope)
-            return method == "PUT" and is_small(scope)
+            return method == "PUT" and is_small(scope) and not keys.may_release_its_lock(scope)
         is_keepalive = method == "POST" and path.startswith(_LEASES) and path.endswith(_KEEPALIVE)
-        return is_keepalive and path[_LEASE_ID].isalnum() and is_small(scope)
+        return is_keepalive and path[_LEASE_ID].isalnum() and not scope["query_string"] and is_small(scope)
 
     def prepare_fast(self, scope: Scope, headers: RequestHeaders, body: bytes, request: FastRequest) -> PreparedCall:
         method = scope["method"]
         if method == "PUT":
             request.route = keys.PUT_KEY.label
+            if not headers.unconditional:
+                check_write_headers(headers, keys.PUT_KEY.header_names)
             return self._keys.prepare_put(scope, headers, body)
         if method == "GET":
             request.route, request.writes = keys.GET_KEY.label, False
             return self._keys.prepare_get(scope, headers)
         request.route = leases.KEEP_ALIVE.label
+        if body or not headers.unconditional:
+            check_write_headers(headers, leases.KEEP_ALIVE.header_names)
+            check_no_body(body)
         return self._leases.prepare_keepalive(scope["raw_path"][_LEASE_ID], headers)
 
 

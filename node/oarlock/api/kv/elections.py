@@ -31,8 +31,8 @@ from oarlock.api.kv.locks import (
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.event_stream import EventStream, ProgressMessage, heartbeat_of, open_stream
-from oarlock.api.routing.parameters import CONSISTENCY, HEARTBEAT
-from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, stream_of
+from oarlock.api.routing.parameters import CONSISTENCY, FENCE, HEARTBEAT, IDEMPOTENCY
+from oarlock.api.routing.route import Route, Success, json_of, stream_of
 from oarlock.service.store import Store
 from oarlock.service.types import Contender
 
@@ -147,7 +147,6 @@ ROUTES: Final = (
             ),
             Success(202, STILL_WAITING, json_of(CandidateResponse)),
         ),
-        query_check=QueryCheck.NEVER,
         writes=True,
     ),
     Route(
@@ -169,7 +168,7 @@ ROUTES: Final = (
         summary="Update the leader's value",
         description="Publishes a new value without giving up leadership. Returns 412 if the token in `If-Match` does"
         " not belong to the leader.",
-        parameters=(NAME, TOKEN),
+        parameters=(NAME, TOKEN, IDEMPOTENCY, FENCE),
         body=json_of(ProclaimBody),
         responses=(Success(200, "The value was updated.", json_of(CandidateResponse)),),
         writes=True,

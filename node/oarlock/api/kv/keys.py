@@ -6,6 +6,7 @@ from collections.abc import Coroutine, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final, NamedTuple
+from urllib.parse import unquote_to_bytes
 
 import msgspec
 from msgspec import Struct
@@ -35,7 +36,6 @@ from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import CONSISTENCY, FENCE, IDEMPOTENCY, MIN_REVISION, REVISION
 from oarlock.api.routing.route import (
     RAW_BYTES,
-    QueryCheck,
     Route,
     Success,
     header_parameter,
@@ -46,6 +46,7 @@ from oarlock.api.routing.route import (
 from oarlock.kv import KeyValue
 from oarlock.service.errors import PreconditionFailed
 from oarlock.service.store import Store
+from oarlock.service.txn.fences import may_be_key_of_lock
 from oarlock.service.types import STALE, Conditions, LeaseOption
 
 PREFIX: Final = b"/v1/kv"
@@ -84,8 +85,7 @@ class KeyRoutes:
         # Validate before reading the body, so that the client need not send the body of a rejected request.
         key, conditions, lease = self._put_target(request.scope, request.headers, request.query)
         value = await self._app.read_body(request)
-        operation = self._keys.prepare_put(request.headers.write_context(), key, value, conditions, lease)
-        return put_response(await self._app.consensus.run(request.headers.context, operation))
+        return put_response(await self._keys.put(request.headers.write_context(), key, value, conditions, lease))
 
     def prepare_put(self, scope: Scope, headers: RequestHeaders, value: bytes) -> PreparedCall:
         if headers.unconditional and not scope["query_string"]:  # Most puts have nothing else to parse.
@@ -152,8 +152,6 @@ class KeyRoutes:
         key = key_of(request.scope["raw_path"], PREFIX, parameters, self._limits)
         request.headers.context.caller.check_write(key)  # A missing permission is reported before a redirect.
         missing_ok = flag(parameters, "idempotent")
-        if b"if-none-match" in request.headers:
-            raise bad_request("DELETE does not support If-None-Match; use If-Match for a conditional delete")
         conditions = conditions_of(request.headers, key)
         self._redirect(request.scope, parameters)
         result = await self._keys.delete(request.headers.write_context(), key, conditions, missing_ok=missing_ok)
@@ -164,10 +162,6 @@ class KeyRoutes:
         prefix = checked_prefix(parameters.get("prefix", b""), self._limits)
         if not prefix and not flag(parameters, "all"):
             raise bad_request("this request would delete every key; specify a prefix, or add all=true", "empty_key")
-        if b"if-match" in request.headers or b"if-none-match" in request.headers:
-            raise bad_request(
-                "If-Match and If-None-Match apply to one key; use /v1/txn to delete a prefix conditionally"
-            )
         result = await self._keys.delete_prefix(request.headers.write_context(), prefix)
         return json_response(DeleteResponse(result.deleted, result.revision), result.revision)
 
@@ -189,6 +183,15 @@ class KeyRoutes:
         target = node.leader_client_url.encode() + scope["raw_path"] + b"?" + scope["query_string"]
         detail = "this member is not the leader; send the request to the URL in the Location header"
         raise ApiError("redirect", detail, retryable=True, headers=[(b"location", target)])
+
+
+def may_release_its_lock(scope: Scope) -> bool:
+    """Returns True if a put may write the key of the lock that fences it. The check of such a put can have to wait."""
+    for name, value in scope["headers"]:
+        if name == b"oarlock-fence":
+            key = unquote_to_bytes(scope["raw_path"][len(PREFIX) + 1 :])  # It is empty if the request uses `key_b64`.
+            return not key or may_be_key_of_lock(key, unquote_to_bytes(value.rpartition(b";")[0].strip()))
+    return False
 
 
 def _until_closed(scope: Scope, receive: Receive) -> Coroutine[Any, Any, None]:
@@ -345,9 +348,9 @@ ROUTES: Final = (
         summary="Compact the history",
         description="Discards the history before `revision`. A read or a watch of an earlier revision then returns 410."
         " With authentication, this requires an administrator's token.",
+        parameters=(IDEMPOTENCY, FENCE),
         body=json_of(CompactBody),
         responses=(Success(200, "The new compaction revision.", json_of(CompactResponse)),),
-        query_check=QueryCheck.NEVER,
         writes=True,
     ),
 )

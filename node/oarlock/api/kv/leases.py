@@ -15,8 +15,8 @@ from oarlock.api.http.responses import json_response, no_content
 from oarlock.api.kv.parameters import parse_lease, parse_ttl_ms
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
-from oarlock.api.routing.parameters import CONSISTENCY, IDEMPOTENCY, MIN_REVISION
-from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, path_parameter, query_parameter
+from oarlock.api.routing.parameters import CONSISTENCY, FENCE, IDEMPOTENCY, KEEPALIVE_IDEMPOTENCY, MIN_REVISION
+from oarlock.api.routing.route import Route, Success, json_of, path_parameter, query_parameter
 from oarlock.service.store import Store
 from oarlock.service.types import LeaseGrant
 
@@ -83,7 +83,6 @@ class LeaseRoutes:
 
     async def keep_alive(self, request: Request) -> Response:
         operation, encode = self.prepare_keepalive(request.name, request.headers)
-        await self._app.skip_body(request.scope, request.receive, request.headers)
         return encode(await self._app.consensus.run(request.headers.context, operation))
 
     def prepare_keepalive(self, name: bytes, headers: RequestHeaders) -> PreparedCall:
@@ -111,9 +110,8 @@ KEEP_ALIVE: Final = Route(
     summary="Renew a lease",
     description="Resets the lease's remaining time to its full time to live. Returns 404 if the lease has expired"
     " or was revoked.",
-    parameters=(_LEASE,),
+    parameters=(_LEASE, KEEPALIVE_IDEMPOTENCY),
     responses=(Success(200, "The lease was renewed.", json_of(LeaseResponse)),),
-    query_check=QueryCheck.NEVER,
 )
 ROUTES: Final = (
     Route(
@@ -124,10 +122,9 @@ ROUTES: Final = (
         summary="Grant a lease",
         description="Creates a lease and returns its ID. The lease expires after `ttl_seconds` unless it is renewed"
         " with keepalives. When the lease expires, its keys are deleted.",
-        parameters=(IDEMPOTENCY,),
+        parameters=(IDEMPOTENCY, FENCE),
         body=json_of(GrantBody),
         responses=(Success(201, "The lease's ID and time to live.", json_of(LeaseResponse)),),
-        query_check=QueryCheck.NEVER,
         writes=True,
     ),
     Route(
@@ -162,7 +159,7 @@ ROUTES: Final = (
         tag="Leases",
         summary="Revoke a lease",
         description="Revokes the lease, and atomically deletes all of its keys.",
-        parameters=(_LEASE,),
+        parameters=(_LEASE, IDEMPOTENCY, FENCE),
         responses=(Success(204, "The lease was revoked."),),
         writes=True,
     ),

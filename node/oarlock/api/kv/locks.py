@@ -25,7 +25,7 @@ from oarlock.api.kv.parameters import parse_lease, parse_ttl_ms
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.event_stream import heartbeat_of
-from oarlock.api.routing.parameters import CONSISTENCY, HEARTBEAT, IDEMPOTENCY
+from oarlock.api.routing.parameters import CONSISTENCY, FENCE, HEARTBEAT, IDEMPOTENCY, KEEPALIVE_IDEMPOTENCY
 from oarlock.api.routing.route import (
     QueryCheck,
     Route,
@@ -215,6 +215,7 @@ NAME_B64 = query_parameter(
 TOKEN = header_parameter("If-Match", 'The fencing token, in quotes, such as `"42"`.', required=True)
 WAITING = (
     IDEMPOTENCY,
+    FENCE,
     HEARTBEAT,
     header_parameter(
         "Oarlock-Queue-Entry",
@@ -234,7 +235,7 @@ RELEASE: Final = Route(
     summary="Release a lock",
     description="Releases the lock, so that the next client in the queue can acquire it. Returns 412 if the token"
     " in `If-Match` does not belong to the holder.",
-    parameters=(NAME, TOKEN),
+    parameters=(NAME, TOKEN, IDEMPOTENCY, FENCE),
     responses=(Success(204, "The lock was released."),),
     query_check=QueryCheck.IN_HANDLER,
     writes=True,
@@ -259,7 +260,6 @@ ROUTES: Final = (
             ),
             Success(202, STILL_WAITING, json_of(AcquireResponse)),
         ),
-        query_check=QueryCheck.NEVER,
         writes=True,
     ),
     Route(
@@ -281,9 +281,8 @@ ROUTES: Final = (
         tag="Locks",
         summary="Renew a lock",
         description="Renews the lease of the lock's holder. Returns 412 if the lock has been lost.",
-        parameters=(NAME,),
+        parameters=(NAME, KEEPALIVE_IDEMPOTENCY),
         body=json_of(TokenBody),
         responses=(Success(200, "The lock was renewed.", json_of(LockKeepaliveResponse)),),
-        query_check=QueryCheck.NEVER,
     ),
 )

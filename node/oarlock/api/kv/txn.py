@@ -19,7 +19,7 @@ from oarlock.api.kv.txn_parser import Body, If, Then, parse, parse_batch
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import FENCE, IDEMPOTENCY
-from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, reference_to
+from oarlock.api.routing.route import Route, Success, json_of, reference_to
 from oarlock.cluster.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.kv import KeyValue
 from oarlock.kv.key_ranges import ONE_KEY
@@ -199,7 +199,6 @@ ROUTES: Final = (
         responses=(
             Success(200, "Whether the comparisons succeeded, and the result of each operation.", json_of(TxnResponse)),
         ),
-        query_check=QueryCheck.NEVER,
         writes=True,
     ),
     Route(
@@ -217,7 +216,6 @@ ROUTES: Final = (
                 200, "A result or an error for each operation, in the order of the request.", json_of(BatchResponse)
             ),
         ),
-        query_check=QueryCheck.NEVER,
         writes=True,
     ),
 )

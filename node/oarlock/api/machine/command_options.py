@@ -42,9 +42,10 @@ def command_options(query: bytes) -> CommandOptions:
     """Parses the query string. Raises ApiError with status 400 if a parameter is unknown, repeated or invalid."""
     pairs = parse_qsl(query.decode("ascii", "replace"), keep_blank_values=True)
     parameters = dict(pairs)
-    if not parameters.keys() <= set(_NAMES):
+    if unknown := [name for name in parameters if name not in _NAMES]:
         raise bad_request(
-            f"the only query parameters of a command are {', '.join(_NAMES)}; send the arguments as JSON in the body"
+            f"unknown query parameter {unknown[0][:64]!r}; the only query parameters of a command are"
+            f" {', '.join(_NAMES)}; send the arguments as JSON in the body"
         )
     if len(parameters) < len(pairs):
         raise bad_request("a query parameter is given twice")

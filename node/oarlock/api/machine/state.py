@@ -160,7 +160,7 @@ class StateRoutes:
             raise bad_request("select the failed timers with either id=ID or all=true")
         if timer_id and cursor:
             raise bad_request("cursor and id cannot be used together")
-        context = request.headers.write_context(fences=False)
+        context = request.headers.write_context()
         handled = await self._state.run_timer_command(context, call, timer_id, cursor or 0)
         next_cursor = str(handled.cursor) if handled.cursor else UNSET
         return json_response(HandledTimersResponse(handled.count, bool(handled.cursor), next_cursor))

@@ -36,6 +36,7 @@ from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.http.request_body import body_too_large, read_body
 from oarlock.api.http.request_headers import ID_LINE, NO_HEADERS, RequestHeaders, bearer_token, parse_headers
 from oarlock.api.http.request_values import NO_PARAMETERS, parse_query
+from oarlock.api.http.strict_writes import check_no_body, check_write_headers
 from oarlock.api.limits import Limits
 from oarlock.api.routing.dispatch import Endpoint, Request
 from oarlock.api.routing.route import QueryCheck
@@ -128,8 +129,10 @@ class RawApp:
             writes, usage.waits_on_purpose = route.writes, route.streams
             if route.streams:
                 scope[STREAM_KEY] = getattr(write, "stream", None)
-            if scope["method"] == "DELETE":
-                await self.skip_body(scope, receive, headers)
+            if not route.is_read:
+                check_write_headers(headers, route.header_names)
+                if route.body is None:
+                    await self._read_empty_body(scope, receive, headers)
             query = NO_PARAMETERS
             if scope["query_string"] and route.query_check is QueryCheck.BEFORE_HANDLER:
                 query = parse_query(scope["query_string"], route.query_names)
@@ -222,14 +225,14 @@ class RawApp:
             raise bad_request(detail, "malformed_request")
         return body
 
-    async def skip_body(self, scope: Scope, receive: Receive, headers: RequestHeaders) -> None:
-        """Waits for the end of a body that the handler does not use.
+    async def _read_empty_body(self, scope: Scope, receive: Receive, headers: RequestHeaders) -> None:
+        """Waits for the end of a request whose route takes no body. Raises a 400 if the body has content.
 
         If the rest of the body is malformed or never arrives, BoundedProtocol sends an error with the outcome
         `not_applied`. For that outcome to be true, a handler must not change anything until the request is complete.
         """
-        context = headers.context
-        await read_body(scope, receive, self.limits.max_body_bytes, context.usage, self._counts, context.caller.name)
+        context, limit = headers.context, self.limits.max_body_bytes
+        check_no_body(await read_body(scope, receive, limit, context.usage, self._counts, context.caller.name))
 
     # -- the fast path (http/fast_path.py) --------------------------------------------------------------------------
 
@@ -241,7 +244,7 @@ class RawApp:
         """Prepares a fast-path request.
 
         An implementation must set `request.route` before anything can fail, so that the metrics count an error under
-        the right route.
+        the right route. It must also make the checks of `strict_writes.py`.
         """
         raise NotImplementedError
 

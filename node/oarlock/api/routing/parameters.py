@@ -26,6 +26,9 @@ IDEMPOTENCY = header_parameter(
     "A unique key, ideally a UUIDv7, that makes the request safe to retry. For five minutes, a retry with the same key"
     " returns the result of the first attempt.",
 )
+KEEPALIVE_IDEMPOTENCY = IDEMPOTENCY._replace(
+    description="A keepalive is safe to retry with or without this header. Each attempt renews the lease."
+)
 DETAILS = header_parameter(
     "Oarlock-Details",
     "The time zones and the maximum lengths of deques in the body's arguments, which JSON cannot express.",

@@ -1,7 +1,8 @@
 """Defines `Route`, the declaration of one route of the raw ASGI applications.
 
-A module lists its routes in `ROUTES`, below their handlers. Dispatch, the check for unknown query parameters,
-`/openapi.json` and the route tables in docs/reference/http-api.md are all derived from these declarations.
+A module lists its routes in `ROUTES`, below their handlers. Dispatch, the checks for unsupported query parameters,
+headers and bodies, `/openapi.json` and the route tables in docs/reference/http-api.md are all derived from these
+declarations.
 """
 
 from __future__ import annotations
@@ -73,7 +74,6 @@ class QueryCheck(Enum):
 
     BEFORE_HANDLER = auto()
     IN_HANDLER = auto()  # The handler parses the query string, for example because it checks a permission first.
-    NEVER = auto()  # Only for routes that were released without the check, because clients may depend on that.
 
 
 @dataclass(frozen=True)
@@ -83,6 +83,8 @@ class Route:
     `handler` takes a `Request` as its last argument, and returns the response. If the handler has sent the response
     itself, it returns the status. `writes` makes the outcome of a timeout `unknown`. `streams` marks a response that
     continues until the client disconnects. Without `operation_id`, the ID is derived from the method and the path.
+
+    A route that is not a read rejects the conditions that `parameters` lacks, and a body unless it has `body`.
     """
 
     method: str
@@ -97,6 +99,7 @@ class Route:
     query_check: QueryCheck = QueryCheck.BEFORE_HANDLER
     writes: bool = False
     streams: bool = False
+    reads_with_post: bool = False
     operation_id: str = ""
 
     @cached_property
@@ -107,3 +110,11 @@ class Route:
     @cached_property
     def query_names(self) -> frozenset[str]:
         return frozenset(parameter.name for parameter in self.parameters if parameter.location == "query")
+
+    @cached_property
+    def header_names(self) -> frozenset[bytes]:
+        return frozenset(one.name.lower().encode() for one in self.parameters if one.location == "header")
+
+    @cached_property
+    def is_read(self) -> bool:
+        return self.method in ("GET", "HEAD") or self.reads_with_post

@@ -21,6 +21,7 @@ from oarlock.kv.commands import (
     DeleteRange,
     Operator,
     PutKey,
+    RangePut,
     SeeKey,
     Target,
     Txn,
@@ -59,6 +60,13 @@ class Keys:
     def __init__(self, consensus: Consensus, watches: WatchHub) -> None:
         self._consensus, self._node, self._watches = consensus, consensus.node, watches
 
+    async def put(
+        self, context: RequestContext, key: bytes, value: bytes, conditions: Conditions, lease: LeaseOption | None
+    ) -> PutResult:
+        operation = self.prepare_put(context, key, value, conditions, lease)
+        await check_keeps_lock(self._consensus, context, [RangePut(key, value, lease.lease if lease else 0)])
+        return await self._consensus.run(context, operation)
+
     def prepare_put(
         self,
         context: RequestContext,
@@ -67,6 +75,7 @@ class Keys:
         conditions: Conditions = UNCONDITIONAL,
         lease: LeaseOption | None = None,
     ) -> PreparedWrite[PutResult]:
+        """Prepares a put. A fenced put for which `fences.may_be_key_of_lock` is True must use `put` instead."""
         context.usage.key, context.usage.keys = key, 1
         caller = context.caller
         if caller.permissions is not None:

@@ -16,6 +16,7 @@ from oarlock.machine.permissions import Permissions
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import check_ok, error_for
+from oarlock.service.txn.fences import check_keeps_lock
 from oarlock.service.types import LINEARIZABLE, STALE, Freshness, LeaseDetails, LeaseGrant, PreparedKeepalive
 
 T = TypeVar("T")
@@ -49,6 +50,7 @@ class Leases:
 
     async def revoke(self, context: RequestContext, lease: int) -> int:
         """Deletes the lease and its keys. Returns the store's revision."""
+        await check_keeps_lock(self._consensus, context, [RevokeLease(lease)])
         return check_ok(await self._consensus.propose(context, encode(RevokeLease(lease)), grows=False)).revision
 
     async def describe(self, context: RequestContext, lease: int, *, with_keys: bool = True) -> LeaseDetails:

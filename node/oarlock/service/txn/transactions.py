@@ -129,7 +129,7 @@ class Transactions:
 
         `reported_revision` is the highest revision that this member has reported to clients. See `required_freshness`.
         """
-        if plan.deletions:
+        if context.fence is not None:
             await check_keeps_lock(self._consensus, context, [plan.request])
         if not plan.payload:
             await self._consensus.wait_until_fresh(context, required_freshness(plan.queries, reported_revision))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -11,6 +12,9 @@ import pytest
 import pytest_asyncio
 from tests.support.in_process_member import RunningMember, running_member, until
 from tests.support.node_control import seeming_to_stop
+from tests.support.raw_http import Connection, Port
+
+from oarlock.api.client_port import ClientApp
 
 
 @pytest_asyncio.fixture(loop_scope="module", scope="module")
@@ -361,6 +365,53 @@ async def test_fenced_deletion_of_its_own_lock_is_rejected_before_it_is_proposed
         problem = await ok(response, 400)
         assert (problem["outcome"], "'locks/orders'" in problem["detail"]) == ("not_applied", True)
     assert member.node.driver.core.last_index == last_index
+
+
+async def fenced_put(port: Port, target: str, fence: dict[str, str]) -> int:
+    """Sends a put through the HTTP/1.1 server, which has a fast path. Returns the status."""
+    head = f"PUT {target} HTTP/1.1\r\nhost: 127.0.0.1\r\noarlock-fence: {fence['oarlock-fence']}\r\ncontent-length: 1"
+    connection = Connection(port)
+    connection.send(f"{head}\r\n\r\nx".encode())
+    (response,) = await connection.finish()
+    return response.status
+
+
+async def test_fenced_write_cannot_take_its_lock_off_the_lease(member: RunningMember) -> None:
+    http, port = member.client, Port(ClientApp(member.node, member.limits, member.counts))
+    fence, key = await fence_of_lock(http, "shop%2Ftill")
+    key, lease = key.replace("%2F", "/"), key.rpartition("/")[2]
+    other = (await ok(await http.post("/v1/leases", json={"ttl_seconds": 60}), 201))["lease"]
+    last_index, encoded = member.node.driver.core.last_index, base64.urlsafe_b64encode(key.encode()).decode()
+    for target in (key, key.replace("/", "%2f"), f"{key}?lease={other}", f"{key}?ttl_seconds=9", f"?key_b64={encoded}"):
+        assert await fenced_put(port, f"/v1/kv/{target}", fence) == 400, target
+    put = {"put": key, "value": "x"}
+    for response in (
+        await http.put(f"/v1/kv/{key}", headers=fence | {"if-match": "*"}),
+        await http.post("/v1/txn", json={"then": [put]}, headers=fence),
+        await http.post("/v1/txn", json={"then": [put | {"ttl_seconds": 9}]}, headers=fence),
+        await http.post("/v1/txn", json={"else": [{"txn": {"then": [put | {"lease": other}]}}]}, headers=fence),
+        await http.post("/v1/batch", json={"operations": [put]}, headers=fence),
+        await http.delete(f"/v1/leases/{lease}", headers=fence),
+    ):
+        assert "would release the lock 'shop/till'" in (await ok(response, 400))["detail"]
+    assert member.node.driver.core.last_index == last_index
+    revision = int((await http.get(f"/v1/kv/{key}")).headers["etag"].strip('"'))
+    for value in (None, ""):
+        revert = {"since": revision, "changes": [{"key_b64": encoded, "value_b64": value, "mod_revision": revision}]}
+        assert (await ok(await http.post("/v1/revert", json=revert, headers=fence)))["conflicts"] == [0]
+
+
+async def test_fenced_write_that_keeps_its_lock_is_applied(member: RunningMember) -> None:
+    http, port = member.client, Port(ClientApp(member.node, member.limits, member.counts))
+    fence, key = await fence_of_lock(http, "desk")
+    lease, other = key.rpartition("/")[2], (await ok(await http.post("/v1/leases", json={"ttl_seconds": 9}), 201))
+    for target in ("elsewhere", "desk/17", "desk/a/b", f"{key}0", f"{key}?lease={lease}"):
+        assert await fenced_put(port, f"/v1/kv/{target}", fence) in (200, 201), target
+    await ok(await http.post("/v1/txn", json={"then": [{"put": key, "value": "", "lease": lease}]}, headers=fence))
+    assert (await http.delete(f"/v1/leases/{other['lease']}", headers=fence)).status_code == 204
+    assert (await ok(await http.get("/v1/locks/desk")))["holder"]["lease"] == lease
+    assert (await http.put(f"/v1/kv/{key}")).is_success, "an unfenced put may still release the lock"
+    assert await fenced_put(port, f"/v1/kv/{key}", fence) == 412
 
 
 async def test_fenced_deletion_beside_its_own_lock_is_applied(http: httpx.AsyncClient) -> None:

@@ -12,8 +12,6 @@ from collections.abc import Mapping
 from time import perf_counter
 from typing import Final
 
-from google.protobuf.message import Message
-
 from oarlock.api.counters import OTHER, HttpCounts
 from oarlock.api.etcd.errors import etcd_error, own_error, to_status
 from oarlock.api.etcd.gateway.call import GatewayCall
@@ -37,9 +35,11 @@ from oarlock.api.http.asgi import (
     until_disconnected,
     usage_of,
 )
-from oarlock.api.http.errors import BodyRejected
+from oarlock.api.http.errors import ApiError, BodyRejected
 from oarlock.api.http.json_body import max_txn_parts, reserve_parts
 from oarlock.api.http.request_body import body_too_large, no_memory_for_body, read_body
+from oarlock.api.http.request_values import parse_query
+from oarlock.api.http.strict_writes import check_write_headers
 from oarlock.api.limits import Limits
 from oarlock.api.rpc import Code, Method, RpcError
 from oarlock.runtime.errors import RequestError
@@ -98,6 +98,8 @@ class Gateway:
                 error = own_error(Code.UNIMPLEMENTED, "oarlock: this route supports only POST")
                 await respond(send, 405, [*error_headers(error), (b"allow", b"POST")], error_body(error))
                 return 405
+            if route.is_strict:
+                _check_write(scope["query_string"], headers)
             if route.open_ended:
                 scope[UNTIL_CLOSED] = True
             method = self._methods[route.method_path]
@@ -147,11 +149,12 @@ class Gateway:
         try:
             body = await read_body(scope, receive, self._max_body_bytes, usage, self._counts, token_name)
             if len(body) <= SMALL_BODY_BYTES:
-                return parse_request(body, route.request_type)
+                return parse_request(body, route.request_type, is_strict=route.is_strict)
             await share_loop(self._scheduler, usage)
             max_parts = max_txn_parts(self._limits.max_txn_operations)
             reserve_parts(usage, body, max_parts)
-            return await run_steps(self._scheduler, usage, parse_in_steps(body, route.request_type, max_parts))
+            steps = parse_in_steps(body, route.request_type, max_parts, is_strict=route.is_strict)
+            return await run_steps(self._scheduler, usage, steps)
         except RequestError as error:
             raise to_status(error) from None
         finally:
@@ -162,7 +165,7 @@ class Gateway:
         try:
             if method.client_streams:
                 stream = RequestStream(
-                    route.request_type, call.account, self._counts, self._max_body_bytes, self._limits.body_seconds
+                    route, call.account, self._counts, self._max_body_bytes, self._limits.body_seconds
                 )
                 await stream.deliver(receive, call)
         except Disconnected:
@@ -186,6 +189,15 @@ def _check_client(headers: Mapping[bytes, bytes]) -> None:
         raise own_error(Code.UNIMPLEMENTED, message)
 
 
+def _check_write(query_string: bytes, headers: Mapping[bytes, bytes]) -> None:
+    """Raises RpcError for a query parameter or a condition, because etcd's API takes all its input from the body."""
+    try:
+        parse_query(query_string, frozenset())
+        check_write_headers(name.removeprefix(_METADATA_PREFIX) for name in headers)
+    except ApiError as error:
+        raise own_error(Code.INVALID_ARGUMENT, f"oarlock: {error.detail}") from None
+
+
 def _metadata(headers: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
     return {
         name.removeprefix(_METADATA_PREFIX): value
@@ -207,10 +219,8 @@ class RequestStream:
     duration of a body therefore apply to each request separately, not to the body as a whole.
     """
 
-    def __init__(
-        self, request_type: type[Message], account: Account, counts: HttpCounts, max_bytes: int, seconds: float
-    ) -> None:
-        self._type, self._max_bytes, self._seconds = request_type, max_bytes, seconds
+    def __init__(self, route: Route, account: Account, counts: HttpCounts, max_bytes: int, seconds: float) -> None:
+        self._route, self._max_bytes, self._seconds = route, max_bytes, seconds
         self._usage, self._counts = RequestUsage(account), counts
         self._splitter = DocumentSplitter()
         self._reserved = 0
@@ -255,7 +265,7 @@ class RequestStream:
                 break
             if len(document) > self._max_bytes:
                 raise body_too_large(self._max_bytes)
-            listener.on_request(parse_request(document, self._type))
+            listener.on_request(parse_request(document, self._route.request_type, is_strict=self._route.is_strict))
             delivered = True
             if self._splitter.buffered_bytes:
                 await call.share_loop()  # One piece of a body can hold thousands of requests.

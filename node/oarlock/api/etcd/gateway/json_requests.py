@@ -1,7 +1,8 @@
 """Converts JSON requests to serialized protobuf messages, following protobuf's JSON mapping as etcd does.
 
-* A field may be named as in the `.proto` file, or in camel case. Unknown fields are ignored, and `null` leaves a field
-  unset.
+* A field may be named as in the `.proto` file, or in camel case. `null` leaves a field unset.
+* etcd ignores unknown fields, and the operand of a comparison that does not belong to its `target`. A strict request
+  rejects both, because a misspelled field would make a write unconditional, or erase a value.
 * A field that is given twice is an error, and so is an unknown enum name, because a guess could change the meaning of
   a transaction.
 * The number of values in a request is limited, so that parsing cannot block the event loop.
@@ -25,11 +26,20 @@ from oarlock.api.etcd.errors import own_error
 from oarlock.api.etcd.large_txn import NESTING_LIMIT
 from oarlock.api.http.json_body import MAX_PARTS
 from oarlock.api.rpc import Code, RpcError
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.etcd_messages import is_repeated
 from oarlock.service.long_operations import Steps, complete
 
 MAX_DEPTH: Final = 100  # Protobuf's parser has the same limit on nested messages.
 
+_OPERAND: Final = "target_union"  # the oneof of a comparison
+_TARGETS: Final = {
+    "version": "VERSION",
+    "create_revision": "CREATE",
+    "mod_revision": "MOD",
+    "value": "VALUE",
+    "lease": "LEASE",
+}
 _NUMBER: Final = re.compile(r"-?(0|[1-9][0-9]{0,24})(\.[0-9]{1,25})?([eE][+-]?[0-9]{1,2})?")
 _URL_SAFE: Final = bytes.maketrans(b"-_", b"+/")
 _STRUCTURE: Final = re.compile(rb'[{}"]')
@@ -69,12 +79,14 @@ def _too_many_values(limit: int = MAX_PARTS) -> RpcError:
     return invalid(f"it has more than {limit} values; split it into several requests")
 
 
-def parse_request(document: bytes, request_type: type[Message]) -> bytes:
+def parse_request(document: bytes, request_type: type[Message], *, is_strict: bool = False) -> bytes:
     """Returns the serialized message for one JSON document. An empty document means `{}`. Raises RpcError."""
-    return complete(parse_in_steps(document, request_type, MAX_PARTS))
+    return complete(parse_in_steps(document, request_type, MAX_PARTS, is_strict=is_strict))
 
 
-def parse_in_steps(document: bytes, request_type: type[Message], max_values: int) -> Steps[bytes]:
+def parse_in_steps(
+    document: bytes, request_type: type[Message], max_values: int, *, is_strict: bool = False
+) -> Steps[bytes]:
     if len(document) > max_values and sum(map(document.count, (b",", b"{", b"["))) > max_values:
         raise _too_many_values(max_values)
     yield
@@ -88,18 +100,20 @@ def parse_in_steps(document: bytes, request_type: type[Message], max_values: int
         raise invalid("a request must be a JSON object")
     yield
     request = request_type()
-    yield from _fill_message(request, members, 0)
+    yield from _fill_message(request, members, 0, is_strict)
     yield
     return request.SerializeToString()
 
 
-def _fill_message(message: Any, members: _Object, depth: int) -> Steps[None]:
+def _fill_message(message: Any, members: _Object, depth: int, is_strict: bool) -> Steps[None]:
     if depth > MAX_DEPTH:
         raise invalid(f"it has more than {MAX_DEPTH} levels of nested messages; {NESTING_LIMIT}")
     fields = _fields_of(message.DESCRIPTOR)
     names_by_slot: dict[str, str] = {}
     for name, value in members:
         field = fields.get(name)
+        if field is None and is_strict and value is not None:
+            raise _unknown_field(name, message.DESCRIPTOR)
         if field is None or value is None:
             continue
         if field.slot in names_by_slot:
@@ -111,7 +125,7 @@ def _fill_message(message: Any, members: _Object, depth: int) -> Steps[None]:
                     setattr(message, field.name, field.convert(value))
                 else:
                     getattr(message, field.name).SetInParent()
-                    yield from _fill_message(getattr(message, field.name), _parse_object(value), depth + 1)
+                    yield from _fill_message(getattr(message, field.name), _parse_object(value), depth + 1, is_strict)
             elif not isinstance(value, list):
                 raise ValueError("expected an array")
             elif field.convert is not None:
@@ -119,9 +133,24 @@ def _fill_message(message: Any, members: _Object, depth: int) -> Steps[None]:
             else:
                 for item in value:
                     yield
-                    yield from _fill_message(getattr(message, field.name).add(), _parse_object(item), depth + 1)
+                    yield from _fill_message(
+                        getattr(message, field.name).add(), _parse_object(item), depth + 1, is_strict
+                    )
         except ValueError as error:
             raise invalid(f'the field "{name}" of {message.DESCRIPTOR.name} is invalid: {error}') from None
+    if is_strict and _OPERAND in names_by_slot:
+        _check_operand(message, names_by_slot[_OPERAND])
+
+
+def _unknown_field(name: str, descriptor: Descriptor) -> RpcError:
+    supported = ", ".join(field.name for field in descriptor.fields) or "none"
+    return invalid(f"{descriptor.name} has no field {json.dumps(name[:64])}; supported fields: {supported}")
+
+
+def _check_operand(compare: Any, name: str) -> None:
+    target = _TARGETS[compare.WhichOneof(_OPERAND)]
+    if compare.target != pb.Compare.CompareTarget.Value(target):
+        raise invalid(f'a comparison with the field "{name}" needs "target": "{target}"')
 
 
 @cache

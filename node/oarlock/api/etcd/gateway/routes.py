@@ -75,6 +75,10 @@ _PATHS: Final = {
 }
 
 _OPEN_ENDED: Final = ("Watch", "Observe", "Lock", "Campaign")
+_READS: Final = (
+    *("Range", "Watch", "LeaseTimeToLive", "LeaseLeases", "MemberList", "Status", "Hash", "HashKV", "Snapshot"),
+    *("AuthStatus", "Authenticate", "UserGet", "UserList", "RoleGet", "RoleList", "Leader", "Observe"),
+)
 
 
 class Route(NamedTuple):
@@ -83,12 +87,14 @@ class Route(NamedTuple):
     request_type: type[Message]
     response_type: type[Message]
     open_ended: bool  # True if a call can last until its client disconnects
+    is_strict: bool  # True unless the method only reads. A request is then rejected if a part of it would be ignored.
 
 
 def _route(path: str, service: str, name: str) -> Route:
     method = POOL.FindServiceByName(service).methods_by_name[name]
     request_type, response_type = GetMessageClass(method.input_type), GetMessageClass(method.output_type)
-    return Route(f"POST /v3/{path}", f"/{service}/{name}", request_type, response_type, name in _OPEN_ENDED)
+    label, method_path = f"POST /v3/{path}", f"/{service}/{name}"
+    return Route(label, method_path, request_type, response_type, name in _OPEN_ENDED, name not in _READS)
 
 
 PREFIXES: Final = (b"/v3/", b"/v3beta/")

@@ -10,7 +10,8 @@ Invariants:
 * Except for the body length, the headers must be identical to those of an earlier request that was served on the fast
   path (fast_path.py). The URL must have no escapes or query string, and must belong to the same route as that earlier
   request. Only the routes in `_PATH` qualify, because the application handles all URLs of such a route in the same way.
-* A request is not cached if it has a header that is different every time, such as Idempotency-Key.
+* A request is not cached if it has a header that is different every time, such as Idempotency-Key. Nor is a
+  request with Oarlock-Fence, whose key decides whether it can take the fast path.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from oarlock.api.http.fast_path import MAX_BODY_BYTES
 
 MAX_ENTRIES: Final = 256
 MAX_BYTES: Final = 2048  # The maximum size of one cached request head.
-PER_REQUEST_HEADERS: Final = frozenset({b"idempotency-key", b"x-request-id", b"traceparent"})
+PER_REQUEST_HEADERS: Final = frozenset({b"idempotency-key", b"oarlock-fence", b"x-request-id", b"traceparent"})
 
 _PATH = re.compile(rb"(/v1/(?:kv|commands)/)[\w.~/-]+")
 
