@@ -32,7 +32,7 @@ from oarlock.api.kv.txn_parser import Then, parse_batch
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import FENCE, IDEMPOTENCY
-from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, reference_to
+from oarlock.api.routing.route import Route, Success, json_of, reference_to
 from oarlock.kv import KeyValue
 from oarlock.kv.reads.many_keys import Omitted, ReadResult
 from oarlock.runtime.errors import RequestError
@@ -240,7 +240,6 @@ ROUTES: Final = (
                 models=_RESULTS,
             ),
         ),
-        query_check=QueryCheck.NEVER,
         writes=True,
     ),
     Route(

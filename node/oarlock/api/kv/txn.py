@@ -18,7 +18,7 @@ from oarlock.api.kv.txn_parser import Body, If, Then, parse
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import FENCE, IDEMPOTENCY
-from oarlock.api.routing.route import QueryCheck, Route, Success, json_of
+from oarlock.api.routing.route import Route, Success, json_of
 from oarlock.cluster.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.kv import KeyValue
 from oarlock.kv.key_ranges import ONE_KEY
@@ -155,7 +155,6 @@ ROUTES: Final = (
         responses=(
             Success(200, "Whether the comparisons succeeded, and the result of each operation.", json_of(TxnResponse)),
         ),
-        query_check=QueryCheck.NEVER,
         writes=True,
     ),
 )

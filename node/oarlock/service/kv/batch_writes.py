@@ -20,6 +20,7 @@ from oarlock.kv.commands import (
     Fenced,
     Increment,
     PutKey,
+    RangePut,
     RejectedWrite,
     WriteBatch,
     encode,
@@ -34,7 +35,7 @@ from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError, check_ok
 from oarlock.service.kv.keys import conditional_write, increment_result, put_result, txn_put_result
 from oarlock.service.long_operations import STEP_ITEMS, share_loop
-from oarlock.service.txn.fences import check_keeps_lock
+from oarlock.service.txn.fences import check_keeps_lock, may_be_key_of_lock
 from oarlock.service.types import Conditions, DeleteResult, Fence, IncrementResult, PutResult
 
 _OK, _NOT_FOUND, _REJECTED = int(Status.OK), int(Status.NOT_FOUND), int(Status.REJECTED)
@@ -114,7 +115,7 @@ class BatchWrites:
                     _check_permissions(caller, write)
                 command = self._command(write)
                 if (fence := write.fence) is not None:
-                    if write.key.startswith(fence.name + b"/"):
+                    if may_be_key_of_lock(write.key, fence.name) and not isinstance(write, BatchIncrement):
                         await self._check_keeps_lock(caller, write)
                     command = encode(Fenced(fence.name, fence.token, command))
                 commands.append(command)
@@ -134,9 +135,9 @@ class BatchWrites:
         put = PutKey(write.key, write.value, lease, write.ttl_ms)
         return encode(conditional_write(Conditions(if_match, create_only), put))
 
-    async def _check_keeps_lock(self, caller: Caller, write: Write) -> None:
-        if isinstance(write, BatchDelete):
-            await check_keeps_lock(self._consensus, RequestContext(caller, "", write.fence), [DeleteRange(write.key)])
+    async def _check_keeps_lock(self, caller: Caller, write: BatchPut | BatchDelete) -> None:
+        step = RangePut(write.key, b"", write.lease) if isinstance(write, BatchPut) else DeleteRange(write.key)
+        await check_keeps_lock(self._consensus, RequestContext(caller, "", write.fence), [step])
 
     async def _propose(
         self,
