@@ -26,6 +26,7 @@ from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix
 
 MAX_TXN_DEPTH: Final = 129
 """The maximum number of levels in a RangeTxn. Protobuf's parser rejects a request with deeper nesting."""
+UNTIL_WRITE_BATCHES: Final = 0xDC  # In MessagePack, this byte starts an array whose length takes two bytes.
 MIN_INTEGER: Final = -(1 << 63)
 MAX_INTEGER: Final = (1 << 63) - 1
 
@@ -431,6 +432,14 @@ decode_operation: Callable[[bytes], Operation] = _decoder.decode
 
 def encode(operation: Operation) -> bytes:
     return _encoder.encode(operation)
+
+
+def until_write_batches(payload: bytes) -> bytes:
+    """Marks an encoded command, so that it returns CONFLICT once WriteBatch is active (see `service/kv/batches.py`).
+
+    The mark is a longer form of the array's header, because members of every release must decode the command.
+    """
+    return bytes((UNTIL_WRITE_BATCHES, 0, payload[0] & 0x0F)) + payload[1:]
 
 
 def pack_numbers(numbers: Sequence[int]) -> bytes:

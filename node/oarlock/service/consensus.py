@@ -6,6 +6,7 @@ A request is a proposal for the log, a read barrier, or a request that the leade
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from functools import partial
 from hashlib import blake2b
 from time import perf_counter
@@ -13,8 +14,9 @@ from typing import Any, Protocol, TypeVar
 
 from oarlock.kv.commands import Fenced, encode
 from oarlock.kv.leases.lessor import LeaseRequest, encode_lease_request
-from oarlock.machine import Result, Status
+from oarlock.machine import Result, Status, Trees, idempotency
 from oarlock.machine.command import ANYBODY, MEMBER, Command
+from oarlock.machine.tree_handles import with_own_trees
 from oarlock.runtime.clients.cold_reads import ColdRead
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.usage import RequestUsage
@@ -142,14 +144,26 @@ class Consensus:
         await self.read_barrier()  # This member may not have applied the change yet.
         return with_current_permissions(self.node, caller) is not caller
 
-    async def has_version(self, version: int) -> bool:
-        """Returns True if a cluster version is active. It asks the leader only if this member has an older one."""
-        if self.node.active_driver().environment.cluster_version < version:
-            await self.read_barrier()
-        return self.node.environment.cluster_version >= version
+    async def has_record(self, context: RequestContext, requests: Sequence[tuple[str, bytes]]) -> bool:
+        """Returns True if this member has an idempotency record for any of the keys, each given with its identity."""
+        caller, state = current_caller(self.node, context.caller), self.node.environment
+        owner = idempotency.owner_of(caller.number, self.node.auth.known_state(), state.cluster_version)
+        commands, time_ms = (
+            [Command(b"", key, _fingerprint(identity)) for key, identity in requests],
+            state.applied.time_ms,
+        )
+
+        def search(trees: Trees) -> bool:
+            trees = with_own_trees(trees)
+            return any(idempotency.has_record(trees, command, owner, time_ms) for command in commands)
+
+        return await self.node.cold_reads.run(search, lambda: self.node.environment.reader())
 
     async def require_version(self, version: int, feature: str) -> None:
-        if not await self.has_version(version):
+        """Raises ServiceError unless a cluster version is active."""
+        if self.node.active_driver().environment.cluster_version < version:
+            await self.read_barrier()  # This member may not have applied the activation yet.
+        if self.node.environment.cluster_version < version:
             message = (
                 f"{feature} needs cluster version {version}, which is not active yet; upgrade all members, and if this"
                 " persists, see the leader's reason in `oarlock member status`"
@@ -264,4 +278,8 @@ def idempotency_of(context: RequestContext, payload: bytes) -> tuple[str, bytes]
     """Returns the request's idempotency key and a hash of `payload`. Both are empty if the request has no such key."""
     if not context.idempotency_key:
         return "", b""
-    return context.idempotency_key, blake2b(payload, digest_size=16).digest()
+    return context.idempotency_key, _fingerprint(payload)
+
+
+def _fingerprint(payload: bytes) -> bytes:
+    return blake2b(payload, digest_size=16).digest()

@@ -30,7 +30,7 @@ class Store:
         self.transactions = Transactions(consensus, self.ranges)
         self.batch_reads = BatchReads(consensus)
         self.batch_writes = BatchWrites(consensus)
-        self.batches = Batches(consensus)
+        self.batches = Batches(consensus, self.batch_writes)
         self.history = History(consensus)
         self.browsing = Browsing(consensus)
         self.undo = Undo(consensus)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from hashlib import sha256
 from typing import Annotated, Final, Literal, cast
 
 import msgspec
@@ -49,7 +48,7 @@ from oarlock.service.types import DeleteResult, IncrementResult, PutResult
 MAX_BATCH_PARTS: Final = PARTS_PER_OPERATION * MAX_BATCH_OPERATIONS
 OPERATION_BYTES: Final = 512  # the memory of one operation and its result, without the key and the value
 FEW_OPERATIONS: Final = 32  # The memory of every request covers these.
-_ITEM_TYPES: Final = {"reads": BatchRead, "writes": BatchWrite, "operations": Then}
+_ITEM_TYPES: Final[dict[str, type[Struct]]] = {"reads": BatchRead, "writes": BatchWrite, "operations": Then}
 
 
 class ReadItem(Struct, gc=False):
@@ -152,9 +151,8 @@ class BatchRoutes:
     async def _write(self, context: RequestContext, operations: list[BatchWrite]) -> Response:
         scheduler, usage = self._node.scheduler, context.usage
         writes = await run_steps(scheduler, usage, collect(map(partial(parse_write, self._limits), operations)))
-        identity = _identity(operations) if context.idempotency_key else b""
         operations.clear()  # This frees a copy of the values.
-        revision, results = await self._store.batch_writes.write(context, writes, identity)
+        revision, results = await self._store.batch_writes.write(context, writes)
         items = await run_steps(scheduler, usage, collect(map(_write_json, results)))
         return json_response(BatchResponse(cast(list[Raw], items), revision), revision)
 
@@ -176,11 +174,6 @@ class BatchRoutes:
         context = request.headers.write_context()
         result = await self._store.keys.increment(context, increment.key, increment.by, increment.ttl_ms)
         return json_response(_increment_json(result), result.revision)
-
-
-def _identity(operations: list[BatchWrite]) -> bytes:
-    """Returns the same digest however the JSON was formatted. Existing fields must therefore keep their order."""
-    return sha256(msgspec.json.encode(operations)).digest()
 
 
 def _read_json(result: ReadResult) -> ReadItem | OmittedItem | FailedOperation | None:

@@ -29,7 +29,7 @@ from oarlock.kv import commands
 from oarlock.kv.apply import increments, keys, leases, txn
 from oarlock.kv.apply.store import Work, WritableStore
 from oarlock.kv.batch_results import pack_results
-from oarlock.kv.commands import Operation, decode_operation
+from oarlock.kv.commands import UNTIL_WRITE_BATCHES, Operation, decode_operation
 from oarlock.machine import ApplyContext, Result, SessionWithoutVersions, Status
 
 
@@ -46,6 +46,8 @@ class KvSession(WritableStore, SessionWithoutVersions):
         first_version, handler = COMMANDS[type(operation)]
         if context.cluster_version < first_version:
             return self.result(Status.INVALID)
+        if payload[0] == UNTIL_WRITE_BATCHES and context.cluster_version >= WRITE_BATCHES_SINCE:
+            return self.result(Status.CONFLICT)
         self.has_checksums = context.cluster_version >= PAGED_RECORDS_SINCE
         self.change_record = context.change_record if context.cluster_version >= CHANGE_RECORDS_SINCE else b""
         self.keeps_old_samples = context.cluster_version >= OLD_SAMPLES_SINCE

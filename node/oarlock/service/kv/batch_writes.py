@@ -8,8 +8,10 @@ of each rejected write. A retry then gets the results of the first attempt (safe
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from hashlib import sha256
 from typing import Final, TypeAlias
 
+import msgspec
 from msgspec import Struct
 
 from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
@@ -38,11 +40,12 @@ from oarlock.service.long_operations import STEP_ITEMS, share_loop
 from oarlock.service.txn.fences import check_keeps_lock, may_be_key_of_lock
 from oarlock.service.types import Conditions, DeleteResult, Fence, IncrementResult, PutResult
 
-_OK, _NOT_FOUND, _REJECTED = int(Status.OK), int(Status.NOT_FOUND), int(Status.REJECTED)
+_NOT_FOUND, _REJECTED = int(Status.NOT_FOUND), int(Status.REJECTED)
 _NO_SPACE: Final = "out_of_space"
+_encoder: Final = msgspec.msgpack.Encoder(enc_hook=lambda error: error.code)
 
 
-class BatchPut(Struct, frozen=True, gc=False):
+class BatchPut(Struct, frozen=True, array_like=True, tag=1, gc=False):
     key: bytes
     value: bytes
     fence: Fence | None = None
@@ -51,13 +54,13 @@ class BatchPut(Struct, frozen=True, gc=False):
     ttl_ms: int = 0
 
 
-class BatchDelete(Struct, frozen=True, gc=False):
+class BatchDelete(Struct, frozen=True, array_like=True, tag=2, gc=False):
     key: bytes
     fence: Fence | None = None
     if_revision: int | None = None
 
 
-class BatchIncrement(Struct, frozen=True, gc=False):
+class BatchIncrement(Struct, frozen=True, array_like=True, tag=3, gc=False):
     key: bytes
     by: int
     fence: Fence | None = None
@@ -73,11 +76,11 @@ class BatchWrites:
         self._consensus, self._node = consensus, consensus.node
 
     async def write(
-        self, context: RequestContext, writes: Sequence[Write | RequestError], identity: bytes
+        self, context: RequestContext, writes: Sequence[Write | RequestError]
     ) -> tuple[int, Iterator[WriteResult]]:
         """Returns the revision after the batch, and the result of each write. An error in `writes` is a rejection.
 
-        `identity` is the same for every attempt of the request. An exception applies to the whole batch.
+        An exception applies to the whole batch.
         """
         assert context.fence is None, "each write has its own fence"
         usage = context.usage
@@ -85,6 +88,7 @@ class BatchWrites:
         usage.keys = usage.write_steps = len(writes)
         await self._consensus.require_version(WRITE_BATCHES_SINCE, "a batch with `writes`")
         commands = await self._commands(context, writes)
+        identity = _identity(writes) if context.idempotency_key else b""
         try:
             result = await self._propose(context, writes, commands, identity)
         except RequestError as error:
@@ -96,7 +100,7 @@ class BatchWrites:
             result = await self._propose(context, writes, commands, identity)
         if result is None:
             return self._node.revision, (error for error in commands if isinstance(error, RequestError))
-        return result.revision, map(_result_of, writes, commands, unpack_results(check_ok(result).body))
+        return result.revision, map(_recorded_result, writes, commands, unpack_results(check_ok(result).body))
 
     async def _commands(
         self, context: RequestContext, writes: Sequence[Write | RequestError]
@@ -146,9 +150,9 @@ class BatchWrites:
         commands: Sequence[bytes | RequestError],
         identity: bytes,
     ) -> Result | None:
-        """Returns None if every write is rejected, because a caller without permissions must not fill the log."""
+        """Returns None if every write is rejected and there is no record to return. Such a batch is not logged."""
         accepted = {type(write) for write, command in zip(writes, commands, strict=True) if type(command) is bytes}
-        if not accepted:
+        if not accepted and not await self._is_retry(context, identity):
             return None
         payload = encode(
             WriteBatch(tuple([one if isinstance(one, bytes) else RejectedWrite(one.code) for one in commands]))
@@ -156,6 +160,12 @@ class BatchWrites:
         if len(payload) > CEILING_REQUEST_BYTES:  # A command can repeat its key and its fence.
             raise ServiceError("request_too_large", "the batch is too large for one log entry; split it")
         return await self._consensus.propose(context, payload, grows=not accepted <= {BatchDelete}, identity=identity)
+
+    async def _is_retry(self, context: RequestContext, identity: bytes) -> bool:
+        if not context.idempotency_key:
+            return False
+        await self._consensus.read_barrier()
+        return await self._consensus.has_record(context, [(context.idempotency_key, identity)])
 
 
 def _check_permissions(caller: Caller, write: Write) -> None:
@@ -166,13 +176,18 @@ def _check_permissions(caller: Caller, write: Write) -> None:
         caller.check_view_lock(write.fence.name)
 
 
-def _result_of(write: Write | RequestError, command: bytes | RequestError, result: Result) -> WriteResult:
+def _recorded_result(write: Write | RequestError, command: bytes | RequestError, result: Result) -> WriteResult:
     """`command` belongs to this attempt, whereas `result` may belong to an earlier one."""
     if result.status == _REJECTED:
         code = result.body.decode()
         if isinstance(command, RequestError) and command.code == code:
             return command
         return ServiceError(code, "the first attempt of this batch rejected the write; send it again in a new batch")
+    assert not isinstance(write, RequestError), "an invalid write is invalid in every attempt with this identity"
+    return result_of(write, result)
+
+
+def result_of(write: Write, result: Result) -> WriteResult:
     try:
         if isinstance(write, BatchPut):
             if write.lease or write.ttl_ms:
@@ -180,10 +195,13 @@ def _result_of(write: Write | RequestError, command: bytes | RequestError, resul
             return put_result(write.key, result)
         if isinstance(write, BatchIncrement):
             return increment_result(result)
-        if isinstance(write, RequestError):  # A member with higher limits has accepted the first attempt.
-            return ServiceError(write.code, write.message, outcome="unknown")
         if result.status == _NOT_FOUND:
             return DeleteResult(0, result.revision)
         return DeleteResult(1, check_ok(result).revision)
     except ServiceError as error:
         return error.with_traceback(None)
+
+
+def _identity(writes: Sequence[Write | RequestError]) -> bytes:
+    """Returns the same digest for every attempt. The tags and fields of the writes must therefore never change."""
+    return sha256(_encoder.encode(writes)).digest()
