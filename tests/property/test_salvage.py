@@ -22,7 +22,7 @@ from tests.support.recorded_member import Content, Recording, content_of, record
 from oarlock.cli.backup.salvage import Salvaged, salvage_backup
 from oarlock.cli.output import CommandError
 from oarlock.kv import KvMachine
-from oarlock.kv.commands import Put
+from oarlock.kv.commands import Increment, Put, RejectedWrite, WriteBatch, encode
 from oarlock.kv.encoding import escape, invert_revision
 from oarlock.machine import Environment
 from oarlock.machine.auth.tokens import IssueToken, RevokeToken, digest_of, encode_change
@@ -334,6 +334,20 @@ def test_condition_that_holds_only_because_its_key_is_lost_makes_the_key_uncerta
     salvaged, content = crashed.salvage()
     assert content.keys[b"guarded"].value == b"rejected"
     assert b"guarded" in salvaged.losses.names(Loss.UNCERTAIN)
+
+
+@pytest.mark.slow
+def test_increment_of_a_lost_key_within_a_batch_makes_the_key_uncertain(tmp_path: Path) -> None:
+    batch = WriteBatch((RejectedWrite("forbidden"), encode(Increment(b"count", 1))))
+    recording = asyncio.run(record(tmp_path / "member", 0, fixed={129: Put(b"count", b"7654321"), 159: batch}))
+    assert recording.content_at(recording.last_index).keys[b"count"].value == b"7654322"
+    crashed = Damaged(recording, recording.crashed, tmp_path / "damaged")
+    crashed.lose_copies()
+    crashed.keep_only(lambda _: True)
+    crashed.replace(b"count7654321")
+    salvaged, content = crashed.salvage()
+    assert content.keys[b"count"].value == b"1"
+    assert b"count" in salvaged.losses.names(Loss.UNCERTAIN)
 
 
 @pytest.mark.slow

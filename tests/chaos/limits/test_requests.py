@@ -132,9 +132,11 @@ async def check_nesting(send: Requests) -> None:
 
 
 async def check_json_parts(send: Requests) -> None:
-    """No valid request of `/v1` has 8,192 parts, so only the reason for its rejection differs."""
-    await send.http("POST", "/v1/batch", {"operations": [{}] * 8190}, rejected=(400, "1000 operations"))
-    await send.http("POST", "/v1/batch", {"operations": [{}] * 8191}, rejected=(400, "8192 objects and strings"))
+    """No valid request of `/v1` reaches its limit, so only the reason for its rejection differs."""
+    await send.http("POST", "/v1/txn", {"then": [{}] * 8190}, rejected=(400, "128 operations"))
+    await send.http("POST", "/v1/txn", {"then": [{}] * 8191}, rejected=(400, "8192 objects and strings"))
+    await send.http("POST", "/v1/batch", {"writes": [{}] * 19_998}, rejected=(400, "1000 operations"))
+    await send.http("POST", "/v1/batch", {"writes": [{}] * 19_999}, rejected=(400, "20000 objects and strings"))
     await send.http("POST", "/v3/kv/txn", gateway_txn(8192))
     await send.http("POST", "/v3/kv/txn", gateway_txn(8193), rejected=(400, "more than 8192 values"))
 
@@ -152,6 +154,14 @@ async def check_batch_and_page(send: Requests, prefix: str) -> None:
     assert len(page["items"]) + len((await send.http("GET", page["next"]))["items"]) == 1001
 
 
+async def check_batch_reads(send: Requests) -> None:
+    writes = [{"put": f"read/{extra}", "value": "x" * ((16 << 10) + extra)} for extra in (0, 1)]
+    await send.http("POST", "/v1/batch", {"writes": writes})
+    reads = [{"get": "read/1"}, *[{"get": "read/0"}] * 999]
+    results = (await send.http("POST", "/v1/batch", {"reads": reads}))["results"]
+    assert [result.get("omitted") for result in results] == ["too_large", *[None] * 64, *["response_full"] * 935]
+
+
 @pytest.mark.limit(
     "Key",
     "Value, or a whole write request",
@@ -161,6 +171,7 @@ async def check_batch_and_page(send: Requests, prefix: str) -> None:
     "Nested transactions",
     "Parts of a JSON body, such as objects and strings",
     "`/v1` batch",
+    "Values that a `/v1` batch returns",
     "Page of a `/v1` list",
 )
 async def test_sizes_of_requests() -> None:
@@ -169,6 +180,7 @@ async def test_sizes_of_requests() -> None:
         for check in (check_sizes, check_operations, check_returned_values, check_nesting, check_json_parts):
             await check(send)
         await check_batch_and_page(send, prefix)
+        await check_batch_reads(send)
 
     async def send_largest() -> None:
         await follower.request("PUT /v1/kv/" + "k" * 1536, bytes(MAX_REQUEST_BYTES))

@@ -305,3 +305,15 @@ def test_ascii_locale_changes_no_bytes(shell: Shell) -> None:
     assert in_new_interpreter(ascii_only, "list", "locale/grü").stdout.decode() == "locale/grün\t鍵\n"
     assert in_new_interpreter(ascii_only, "token", "create", "locale", "--read", "grün/").returncode == 0
     assert " grün/ " in in_new_interpreter(ascii_only, "token", "list").stdout.decode()
+
+
+def test_increment_prints_the_new_value_and_leaves_other_values_alone(shell: Shell) -> None:
+    assert shell.output("increment", b"count/\xff", "--ttl", "1m") == b"1\n"
+    for _ in range(2):
+        assert shell.output("increment", b"count/\xff", "--by", "-3", "--idempotency-key", "once") == b"-2\n"
+    assert json.loads(shell.output("increment", b"count/\xff", "--json")).keys() >= {"value", "revision", "lease"}
+    shell.output("put", "count/text", "many")
+    for arguments, message in ((["count/text"], b"64-bit integer"), (["count/a", "--by", "9" * 30], b"by must be")):
+        result = in_new_interpreter(shell, "increment", *arguments)
+        assert (result.returncode != 0, message in result.stderr) == (True, True), result.stderr
+    assert shell.output("get", "count/text") == b"many"

@@ -16,11 +16,11 @@ from tests.property.fuzz_support import bends, mutated
 from oarlock.api.http import json_body
 from oarlock.api.http.errors import ApiError, to_problem
 from oarlock.api.http.json_body import decode_body
+from oarlock.api.kv.batch_parser import BatchBody, check_batch_body, parse_read, parse_write
 from oarlock.api.kv.elections import CampaignBody, ProclaimBody
 from oarlock.api.kv.keys import CompactBody
 from oarlock.api.kv.leases import GrantBody
 from oarlock.api.kv.locks import LockBody, TokenBody, lock_request
-from oarlock.api.kv.txn import BatchBody
 from oarlock.api.kv.txn_parser import Body, parse, parse_batch
 from oarlock.api.limits import Limits
 from oarlock.service.context import RequestContext
@@ -35,6 +35,11 @@ TXN = (
     b'"else":[{"txn":{"then":[{"get":"a"},{"delete_b64":"YQ"}]}}]}'
 )
 BATCH = b'{"operations":[{"put":"a","value":"1"},{"delete":"b"}]}'
+READS = b'{"reads":[{"get":"a"},{"get_b64":"Yg==","revision":1}]}'
+WRITES = (
+    b'{"writes":[{"put":"a","value_b64":"Yg==","lease":"1f","if_revision":1},{"increment":"b","by":2,"ttl_seconds":5},'
+    b'{"delete":"c","fence":{"name":"l","token":1}}]}'
+)
 LOCK = b'{"ttl_seconds":5.5,"wait_seconds":3,"owner":"me"}'
 
 
@@ -44,7 +49,13 @@ def read_txn(body: bytes) -> None:
 
 
 def read_batch(body: bytes) -> None:
-    parse_batch(decode_body(body, BatchBody).operations, Limits())
+    batch, limits = decode_body(body, BatchBody), Limits()
+    check_batch_body(batch)
+    parse_batch(batch.operations or [], limits)
+    for read in batch.reads or ():
+        parse_read(limits, read)
+    for write in batch.writes or ():
+        parse_write(limits, write)
 
 
 def read_others(body: bytes) -> None:
@@ -55,7 +66,13 @@ def read_others(body: bytes) -> None:
     lock_request(b"name", b"", decode_body(body, LockBody))
 
 
-READERS = {"txn": (TXN, read_txn), "batch": (BATCH, read_batch), "others": (LOCK, read_others)}
+READERS = {
+    "txn": (TXN, read_txn),
+    "batch": (BATCH, read_batch),
+    "reads": (READS, read_batch),
+    "writes": (WRITES, read_batch),
+    "others": (LOCK, read_others),
+}
 REFUSALS = {None, (400, "invalid_argument"), (400, "empty_key"), (400, "duplicate_key"), (413, "request_too_large")}
 
 

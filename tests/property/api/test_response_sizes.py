@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 from tests.support.in_process_member import RunningMember, running_member
 
-from oarlock.api.kv import txn, txn_parser
+from oarlock.api.kv import txn_parser
+from oarlock.api.kv.batch_parser import MAX_BATCH_OPERATIONS
 from oarlock.api.limits import Limits
 from oarlock.cluster.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, Operation, PutKey, Txn, encode
@@ -159,15 +160,15 @@ async def test_transaction_is_accepted_only_up_to_the_operation_limit(
     await check_listings(member, {key: key for key in names(count) if status == 200})
 
 
-@pytest.mark.parametrize("count", [513, txn.MAX_BATCH_OPERATIONS])
-async def test_a_batch_that_spans_log_entries_is_applied_once_and_in_order(member: RunningMember, count: int) -> None:
+@pytest.mark.parametrize("count", [513, MAX_BATCH_OPERATIONS])
+async def test_a_large_batch_is_applied_once_and_in_order(member: RunningMember, count: int) -> None:
     body = {"operations": [{"put": key, "value": key} for key in names(count)]}
     first, again = [await member.client.post("/v1/batch", json=body, headers={"idempotency-key": "a"}) for _ in "12"]
     assert [(one["key"], one["revision"]) for one in first.json()["results"]] == list(
         zip(names(count), range(1, count + 1), strict=True)
     )
     assert (again.json(), member.node.revision) == (first.json(), count)
-    too_many = {"operations": [{"delete": key} for key in names(txn.MAX_BATCH_OPERATIONS + 1)]}
+    too_many = {"operations": [{"delete": key} for key in names(MAX_BATCH_OPERATIONS + 1)]}
     assert (await member.client.post("/v1/batch", json=too_many)).status_code == 400
     await check_listings(member, {key: key for key in names(count)})
 

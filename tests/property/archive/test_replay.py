@@ -23,7 +23,8 @@ from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.cli.app import build_app
 from oarlock.cluster.revision_jump import MARGIN, RevisionJump
 from oarlock.cluster.versions import LATEST_VERSION
-from oarlock.kv import KvMachine, encode_put
+from oarlock.kv import KvMachine, encode_delete, encode_put
+from oarlock.kv.commands import Increment, RejectedWrite, WriteBatch, encode
 from oarlock.machine import Command
 from oarlock.machine.auth.tokens import IssueToken, RevokeToken, SwitchAuth, encode_change
 from oarlock.machine.command import MEMBER
@@ -78,6 +79,18 @@ def test_every_revision_and_time_is_restored_exactly(tmp_path, monkeypatch, seed
         catalog = reader.catalog
     asyncio.run(prune(recording.store, catalog, "main", times[0], ArchiverSettings(keep_seconds=0)))
     assert [recording.extracted_keys(Target(time_ms=time)) for time in times] == [by_time[time] for time in times]
+    assert problems(recording) == []
+
+
+def test_every_revision_within_a_batch_of_writes_is_restored_and_listed(recording):
+    increment, absent = encode(Increment(b"count", 1)), encode_delete(b"absent")
+    batch = encode(WriteBatch((increment, RejectedWrite("forbidden"), increment, absent, increment, increment)))
+    recording.write(increment, Command(batch, "retried", bytes(16)), Command(batch, "retried", bytes(16)), increment)
+    recording.chunk()
+    for revision in range(1, 7):
+        (item,) = recording.extracted_keys(Target(revision=revision))
+        assert (item.value, item.mod_revision) == (b"%d" % revision, revision)
+    assert [(change.revision, change.subject) for change in changes(recording)] == [(n, b"count") for n in range(1, 7)]
     assert problems(recording) == []
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from tests.support.state_machine_driver import Driver
 
+from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.kv import KvMachine
 from oarlock.kv.commands import (
     CheckpointLeases,
@@ -20,6 +21,7 @@ from oarlock.kv.commands import (
     Fenced,
     GrantLease,
     Hold,
+    Increment,
     Leave,
     Operation,
     Operator,
@@ -28,9 +30,11 @@ from oarlock.kv.commands import (
     RangeCompare,
     RangePut,
     RangeTxn,
+    RejectedWrite,
     RevokeLease,
     Target,
     Txn,
+    WriteBatch,
     encode,
     queue_key,
 )
@@ -67,7 +71,10 @@ def random_command(rng: random.Random, driver: Driver) -> Operation:
             CheckpointLeases(1, ((lease, found.order if found else 0, ttl_ms // 2),)),
         ),
     ]
-    return rng.choice(commands)
+    commands.append(Increment(key, 1, lease, ttl_ms))
+    writes = [one for one in commands if isinstance(one, (Put, Delete, Txn, Fenced, Increment))]
+    batch = WriteBatch((RejectedWrite("forbidden"), *map(encode, rng.sample(writes, 2))))
+    return rng.choice([*commands, batch, batch])
 
 
 def ask(lessor: Lessor, driver: Driver, renew: Renew, *, behind: bool) -> Result | None:
@@ -79,7 +86,7 @@ def ask(lessor: Lessor, driver: Driver, renew: Renew, *, behind: bool) -> Result
 def test_an_early_keepalive_is_never_contradicted_by_the_backlog(tmp_path: Path, seed: int) -> None:
     rng, seen = random.Random(seed), Counter[bool]()
     driver = Driver(tmp_path / "state.mdb", KvMachine())
-    driver.version(4)
+    driver.version(4 if seed % 2 else LATEST_VERSION)
     for _ in range(500):
         backlog = [random_command(rng, driver) for _ in range(rng.randint(1, 5))]
         lessor = Lessor()

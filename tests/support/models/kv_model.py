@@ -20,6 +20,7 @@ from oarlock.kv.commands import (
     Fenced,
     GrantLease,
     Hold,
+    Increment,
     Leave,
     Put,
     PutKey,
@@ -27,12 +28,14 @@ from oarlock.kv.commands import (
     RangePut,
     RangeTxn,
     Readable,
+    RejectedWrite,
     Revert,
     RevokeLease,
     SeeKey,
     StoreDeadlines,
     Target,
     Txn,
+    WriteBatch,
     decode_operation,
     pack_number,
     pack_numbers,
@@ -67,6 +70,13 @@ class Model:
         self.leases = {n: lease for n, lease in self.leases.items() if n in used or not lease[1]}
         self.revision += bool(self.changes)
         return status, self.revision, body
+
+    @staticmethod
+    def writes_of(command: Any) -> list[Any]:
+        """A batch means the same as applying each of its writes. Any other command is one write."""
+        if not isinstance(command, WriteBatch):
+            return [command]
+        return [decode_operation(write) if isinstance(write, bytes) else write for write in command.writes]
 
     def queue(self, name: bytes) -> list[QueueEntry]:
         return sorted(
@@ -121,8 +131,12 @@ class Model:
                     self._delete(key)
                 self.leases.pop(lease, None)
                 return Status.OK, pack_number(len(gone))
-            case StoreDeadlines() if self.cluster_version < 6:
+            case StoreDeadlines() | Increment() if self.cluster_version < 6:
                 return Status.INVALID, b""
+            case Increment():
+                return self._increment(command)
+            case RejectedWrite(code):
+                return Status.REJECTED, code.encode()
             case CheckpointLeases() | StoreDeadlines():
                 return Status.OK, b""
             case Enter():
@@ -200,6 +214,23 @@ class Model:
             else:
                 self._put(change.key, change.value, 0)
         return Status.OK, pack_numbers(conflicts)
+
+    def _increment(self, increment: Increment) -> tuple[int, bytes]:
+        old, integers = self.now.get(increment.key), range(-(1 << 63), 1 << 63)
+        try:
+            number = int(old.value) if old else 0
+        except ValueError:
+            return Status.NOT_AN_INTEGER, b""
+        if number not in integers:
+            return Status.NOT_AN_INTEGER, b""
+        if (number := number + increment.by) not in integers:
+            return Status.INTEGER_OVERFLOW, b""
+        lease = old.lease if old else 0
+        if old is None and increment.ttl_ms:
+            if (lease := increment.lease) in self.leases:
+                return Status.LEASE_EXISTS, b""
+            self._grant(lease, increment.ttl_ms, alone=True)
+        return Status.OK, pack_numbers((number, self._put(increment.key, b"%d" % number, lease), lease))
 
     def _enter(self, enter: Enter) -> tuple[int, bytes]:
         lease = enter.lease

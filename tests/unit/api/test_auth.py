@@ -65,6 +65,7 @@ CALLS = [
     Call("POST", "/v1/txn", ROOT, {"then": [{"delete_prefix": "a"}]}),
     Call("POST", "/v1/batch", WRITES, {"operations": [{"put": "a/x", "value": ""}]}),
     Call("POST", "/v1/batch", ROOT, {"operations": [{"put": "a/x", "value": ""}, {"delete": "b"}]}),
+    Call("POST", "/v1/increment", ROOT, {"key": "a/count"}),
     Call("POST", "/v1/compact", ROOT, {"revision": 1}),
     Call("POST", "/v1/leases", ANY - {"reader"}, {"ttl_seconds": 60}),
     Call("GET", "/v1/leases", ROOT),

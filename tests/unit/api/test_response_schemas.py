@@ -122,6 +122,12 @@ async def use_keys_and_leases(client: ValidatingClient) -> None:
     await send("POST /v1/txn", {"then": [*writes, {"txn": {"then": reads}}]})
     await send("POST /v1/batch", {"operations": [*writes, {"delete": 'dir/"'}]})
     await send("POST /v1/batch", {"operations": writes}, oarlock_fence="free;1")
+    counters = [{"increment": "n", **TTL}, {"increment": "a"}, {"put": "large", "value": "x" * 20_000, **TTL}]
+    await send("POST /v1/batch", {"writes": [*writes, *counters]})
+    await send(
+        "POST /v1/batch", {"reads": [*({"get": key} for key in ("n", "large", "absent", "")), {"get_b64": "/w"}]}
+    )
+    await send("POST /v1/increment", {"key": "n"})
     for path in ("kv?count_only", "kv?keys_only", "browse", "browse?limit=1", "leases?after=1", f"leases/{lease}"):
         await send(f"GET /v1/{path}")
     await send("GET /v1/usage")

@@ -34,6 +34,7 @@ WANTED = {
     "undo",
     "get",
     "put",
+    "increment",
     "delete",
     "list",
     "watch",
