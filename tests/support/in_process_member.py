@@ -69,10 +69,11 @@ async def running_member(
     limits: Limits | None = None,
     machine: StateMachine | None = None,
     host: Host | None = None,
+    holds_version: bool = False,
 ) -> AsyncIterator[RunningMember]:
     failures: list[str] = []
     # A leader steps down if a sync outlasts the election timeout, which would change the term in the middle of a test.
-    patient = replace(settings(directory), election_timeout_seconds=1.0)
+    patient = replace(settings(directory), election_timeout_seconds=1.0, hold_cluster_version=holds_version)
     host = host or Host(major_faults=lambda: 0)  # Otherwise, the page cache would affect the timing of responses.
     node = await Node.start(patient, machine or KvMachine(), failures.append, without_gc_tuning(host))
     limits = limits or Limits()

@@ -20,9 +20,10 @@ from random import Random
 from urllib.parse import urlencode
 
 import pytest
+from msgspec import msgpack
 from tests.support.in_process_member import running_member
 
-from oarlock.kv.commands import GrantLease, encode
+from oarlock.kv.commands import UNTIL_WRITE_BATCHES, GrantLease, encode
 
 RECORDING = Path(__file__).with_name("released_transactions.txt")
 REQUESTS = 600
@@ -86,15 +87,18 @@ def request(rng, number):
     return {"method": "POST", "url": "/v1/txn", "headers": headers, "json": transaction(rng, kinds)}
 
 
-async def exchanges(directory):
+async def exchanges(directory, **options):
     """Returns each request with its response and its digest."""
     rng, commands, results = Random(1), [], []
-    async with running_member(directory / "data") as member:
+    async with running_member(directory / "data", **options) as member:
         submit = member.node.submit
 
         def record(command, waiter, **options):
             if command.key:
-                commands.append((command.payload, command.key, command.fingerprint))
+                payload = command.payload
+                if payload[0] == UNTIL_WRITE_BATCHES:  # This is the same array with a longer header.
+                    payload = msgpack.encode(msgpack.decode(payload))
+                commands.append((payload, command.key, command.fingerprint))
             submit(command, waiter, **options)
 
         member.node.submit = record
@@ -112,7 +116,10 @@ async def exchanges(directory):
 
 @pytest.mark.slow
 async def test_commands_and_responses_equal_those_of_the_release(tmp_path):
-    results = await exchanges(tmp_path)
+    """From cluster version 6 on, a batch is one command, so only its response stays the same."""
+    results, latest = await exchanges(tmp_path / "held", holds_version=True), await exchanges(tmp_path / "latest")
+    for (arguments, response, digest), (_, new_response, new_digest) in zip(results, latest, strict=True):
+        assert response.content == new_response.content if arguments["url"] == "/v1/batch" else digest == new_digest
     for (arguments, response, digest), recorded in zip(results, RECORDING.read_text().split(), strict=True):
         assert digest == recorded, f"{arguments} returned {response.content!r}"
     statuses = Counter(response.status_code for _, response, _ in results)

@@ -5,13 +5,11 @@ from __future__ import annotations
 import asyncio
 import base64
 from collections.abc import AsyncIterator
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import httpx
 import pytest
-from tests.support import in_process_member
 from tests.support.in_process_member import RunningMember, running_member, until
 from tests.unit.api.support import code, issued
 
@@ -36,11 +34,9 @@ async def member(tmp_path: Path) -> AsyncIterator[RunningMember]:
 
 
 @pytest.fixture
-async def held(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[RunningMember]:
+async def held(tmp_path: Path) -> AsyncIterator[RunningMember]:
     """A member at cluster version 5."""
-    settings = replace(in_process_member.settings(tmp_path), hold_cluster_version=True)
-    monkeypatch.setattr(in_process_member, "settings", lambda _: settings)
-    async with running_member(tmp_path) as running:
+    async with running_member(tmp_path, holds_version=True) as running:
         yield running
 
 
