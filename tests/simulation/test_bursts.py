@@ -10,6 +10,7 @@ from tests.simulation.scripted import running_cluster
 
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.runtime.memory_sizes import tuning_for
+from oarlock.runtime.replica.types import NO_CLIENT
 from oarlock.runtime.sharing import write_admission
 from oarlock.runtime.sharing.usage import NO_CONNECTION
 
@@ -19,7 +20,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 class Call:
     """Implements the part of `api.rpc.Call` that a put uses."""
 
-    certificate_name, account = None, NO_CONNECTION
+    certificate_name, account, client = None, NO_CONNECTION, NO_CLIENT
 
     def __init__(self):
         self.metadata, self.listener, self.ended, self.error = {}, None, False, None

@@ -11,6 +11,7 @@ from tests.support.in_process_member import PATIENCE_SECONDS, RunningMember
 from oarlock.api.client_port import ClientApp
 from oarlock.api.rpc import Listener, RpcError
 from oarlock.etcd_messages import POOL
+from oarlock.runtime.replica.types import NO_CLIENT
 from oarlock.runtime.sharing.usage import NO_CONNECTION
 
 KV = POOL.FindServiceByName("etcdserverpb.KV")
@@ -20,7 +21,7 @@ class UnaryCall:
     """Implements `api.rpc.Call`. With `slow`, the client stops reading after the first part until `resume`."""
 
     certificate_name = None
-    account = NO_CONNECTION
+    account, client = NO_CONNECTION, NO_CLIENT
 
     def __init__(self, method: str, *, slow: bool) -> None:
         self.listener: Listener | None = None

@@ -12,6 +12,7 @@ from oarlock.api.limits import Limits
 from oarlock.api.rpc import RpcError
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.runtime.node import Node
+from oarlock.runtime.replica.types import NO_CLIENT
 from oarlock.runtime.sharing.usage import NO_CONNECTION
 from oarlock.service.consensus import Consensus
 from oarlock.service.store import Store
@@ -41,7 +42,7 @@ class WatchCall:
     """Implements `api.rpc.Call`. The client accepts `window` more bytes, and misuse is recorded in `violations`."""
 
     certificate_name = None
-    account = NO_CONNECTION
+    account, client = NO_CONNECTION, NO_CLIENT
 
     def __init__(self, adapter: EtcdAdapter, **metadata: str) -> None:
         self.metadata = {name.encode(): value.encode() for name, value in metadata.items()}

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple, Protocol
 
+from oarlock.runtime.replica.types import Client
 from oarlock.runtime.sharing.memory import Account
 
 PAUSED_STREAM_SECONDS: Final = 1800.0
@@ -89,6 +90,9 @@ class Call(Protocol):
     @property
     def account(self) -> Account:
         """The memory account of the call's upload, or else of its connection."""
+
+    @property
+    def client(self) -> Client: ...
 
     @property
     def ended(self) -> bool: ...

@@ -15,6 +15,7 @@ import contextlib
 import errno
 import fcntl
 import functools
+import math
 import mmap
 import os
 import resource
@@ -33,6 +34,8 @@ MAX_BUFFERS = 512  # in one vectored write; IOV_MAX is 1024 on Linux and macOS
 _UNSUPPORTED = frozenset((errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY))
 _UNAVAILABLE = _UNSUPPORTED | {errno.EPERM}  # Seccomp filters return EPERM for calls that they do not know.
 _NO_KERNEL_COPY = _UNAVAILABLE | {errno.EXDEV, errno.EACCES}
+_TCP_INFO = struct.Struct("B43xI4xI")  # tcpi_state, tcpi_last_data_sent and tcpi_last_data_recv of Linux
+_TCP_CLOSE, _TCP_CLOSE_WAIT = 7, 8
 _SIOCOUTQNSD = 0x894B  # from linux/sockios.h
 
 # These two features are detected only once, because every append to the log needs them.
@@ -345,6 +348,19 @@ def unsent_socket_bytes(fd: int) -> int:
         return int(struct.unpack("i", fcntl.ioctl(fd, _SIOCOUTQNSD, bytes(4)))[0])
     except OSError:
         return 0
+
+
+def silence_of_closed_socket(connection: socket.socket) -> float | None:
+    """Returns the seconds since a TCP socket last carried data, if its peer has closed at least its sending side.
+
+    The result is infinite after a reset. It is None if the socket is open, or if the kernel cannot tell, as on macOS.
+    """
+    try:
+        info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+        state, sent_ms, received_ms = _TCP_INFO.unpack(info)
+    except (AttributeError, OSError, struct.error):
+        return None
+    return {_TCP_CLOSE: math.inf, _TCP_CLOSE_WAIT: min(sent_ms, received_ms) / 1000}.get(state)
 
 
 # -- Processes --------------------------------------------------------------------------------------------------------

@@ -63,6 +63,7 @@ CLIENT_ERRORS: Final = (
     ErrorCode(404, "no_such_timer", "The custom state machine has no failed timer with this ID."),
     ErrorCode(405, "method_not_allowed", "The route does not support the method. See the `Allow` header."),
     ErrorCode(408, "request_timeout", "The client sent the request too slowly."),
+    ErrorCode(408, "client_left", "The client closed its side of the connection while its write was waiting."),
     ErrorCode(
         409,
         "held",

@@ -60,9 +60,9 @@ from oarlock.runtime.leadership_reporter import LeadershipReporter
 from oarlock.runtime.local_data import DataCallbacks, LocalData
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.cluster_version import MemberVersions
-from oarlock.runtime.replica.pause_recovery import shortest_pause_seconds
+from oarlock.runtime.replica.pause_recovery import STALL_HEARTBEATS, shortest_pause_seconds
 from oarlock.runtime.replica.replica import Replica
-from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter, Waiter
+from oarlock.runtime.replica.types import NO_CLIENT, IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter, Waiter
 from oarlock.runtime.request_failures import notify_all, report_callback_failure
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.sharing.confirmed_reads import serve_reads
@@ -133,6 +133,7 @@ class Driver:
         )
         replica = self.replica
         self._running_at, self._pause_seconds = self.now(), shortest_pause_seconds(core.options)
+        self._stall_seconds = STALL_HEARTBEATS * settings.heartbeat_seconds
         self.data: LocalData = LocalData(
             context,
             replica,
@@ -181,8 +182,9 @@ class Driver:
     ) -> None:
         """Queues a write. A client's write, which has `usage`, needs admission (safety rule 53, fair sharing)."""
         writes, admission, now, seconds = self.replica.writes, self.admission, self.now(), 0.0
+        client = NO_CLIENT
         if usage is not None and waiter is not None:
-            usage.is_proposed = True
+            usage.is_proposed, client = True, usage.client
             seconds = usage.write_steps * SECONDS_PER_STEP + usage.request_bytes * admission.seconds_per_byte
             if usage.flow[1] != admission.last_caller:
                 if admission.last_caller is not None:
@@ -198,7 +200,7 @@ class Driver:
                 self.wake()
                 return
             admission.free_seconds -= seconds
-        writes.submit(command, waiter, now, grows=grows, seconds=seconds)
+        writes.submit(command, waiter, now, grows=grows, seconds=seconds, client=client)
         if writes.has_first_batch:
             self._iterate()  # Start replicating this batch while the rest of a burst is still being parsed.
         elif not self._iteration_scheduled:
@@ -277,7 +279,10 @@ class Driver:
     def note_running(self, now: float) -> None:
         """Detects that the process was paused or got no CPU time. Call this method once per heartbeat interval."""
         previous, self._running_at = self._running_at, now
-        if now - previous > self._pause_seconds and not self.context.halted:
+        if now - previous <= self._stall_seconds or self.context.halted:
+            return
+        self.replica.pause.stalled(now)
+        if now - previous > self._pause_seconds:
             self._leadership.resumed(now - previous, now)
             self.replica.pause.resumed(now)
             self.wake()

@@ -161,6 +161,14 @@ def not_leader(leader: str) -> RequestError:
     )
 
 
+def client_left() -> RequestError:
+    why = (
+        "this write was dropped, because the client closed its side of the connection while the write was waiting;"
+        " retry, and keep the connection open until the response arrives"
+    )
+    return RequestError("client_left", why)
+
+
 def overloaded(why: str) -> RequestError:
     return RequestError("overloaded", why, retry_after_seconds=1.0)
 

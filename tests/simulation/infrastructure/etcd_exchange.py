@@ -12,6 +12,7 @@ from tests.simulation.infrastructure.scheduler import Loop
 
 from oarlock.api.rpc import RpcError
 from oarlock.etcd_messages import etcdserverpb as pb
+from oarlock.runtime.replica.types import NO_CLIENT
 from oarlock.runtime.sharing.usage import NO_CONNECTION
 
 NETWORK_SECONDS = 0.001
@@ -41,7 +42,7 @@ class EtcdExchange:
     """Implements `api.rpc.Call`. `on_end` runs once, on the client's loop."""
 
     certificate_name = None
-    account = NO_CONNECTION
+    account, client = NO_CONNECTION, NO_CLIENT
 
     def __init__(
         self, process: Process, client_loop: Loop, request: EtcdRequest, on_end: Callable[[EtcdOutcome], None]

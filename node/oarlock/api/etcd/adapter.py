@@ -37,6 +37,8 @@ from oarlock.service.long_operations import Disconnected, run_steps, share_loop
 from oarlock.service.store import Store
 
 _BEARER = b"bearer "
+_FENCE: Final = b"oarlock-fence"
+_IDEMPOTENCY_KEY: Final = b"idempotency-key"
 _NODE_AGENT: Final = b"grpc-node-js/"
 _LEADERLESS: Final = (Phase.ALONE, Phase.ELECTING, Phase.NO_LEADER)
 
@@ -79,6 +81,10 @@ class EtcdAdapter:
                 check_certificate(self.node, call.certificate_name)
             if procedure.writes and usage.request_bytes > self._limits.max_body_bytes:
                 raise etcd_error(Code.INVALID_ARGUMENT, "request is too large")
+            if procedure.writes and (_FENCE in call.metadata or _IDEMPOTENCY_KEY in call.metadata):
+                name = _FENCE if _FENCE in call.metadata else _IDEMPOTENCY_KEY
+                reason = f"oarlock: etcd's API does not support the metadata {name.decode()}; use a comparison instead"
+                raise own_error(Code.INVALID_ARGUMENT, reason)
             if not usage.account.reserve(needed_bytes := CALL_BYTES + REQUEST_COPIES * usage.request_bytes):
                 raise out_of_memory()
             usage.reserved_bytes = needed_bytes

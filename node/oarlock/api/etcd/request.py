@@ -122,6 +122,7 @@ class Rpc:
         self.context = RequestContext()
         self.usage = usage = self.context.usage
         usage.account, usage.flow, usage.waits_on_purpose = call.account, call.account.flow, streams
+        usage.client = call.client
         usage.restart_timeout = owner.deadlines.restart  # The client's own deadline limits the wait in a burst.
         self.has_task = False  # A task keeps the call's memory until it returns, even if the call is canceled.
         self.has_handler = False  # True once code runs that may propose several commands.

@@ -21,14 +21,15 @@ from pydantic import BaseModel
 from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect
 
-from oarlock.api.http.asgi import CACHE_CONTROL, CLIENT_CLOSED
+from oarlock.api.http.asgi import CACHE_CONTROL, CLIENT, CLIENT_CLOSED
 from oarlock.api.http.errors import ApiError, bad_request, problem_body, to_problem
 from oarlock.api.http.json_body import DuplicateKey, loads
 from oarlock.api.http.strict_writes import check_no_body, check_write_headers
 from oarlock.api.limits import Limits
 from oarlock.api.routing.route import reference_to
-from oarlock.runtime.errors import RequestError
+from oarlock.runtime.errors import RequestError, client_left
 from oarlock.runtime.node import Node
+from oarlock.runtime.replica.types import NO_CLIENT
 from oarlock.version import __version__
 from oarlock.wire.problem import Problem
 
@@ -175,6 +176,8 @@ class _Route(APIRoute):
         check_write_headers(name for name, _ in request.scope["headers"])
         if self.body_field is None:  # An incomplete request must change nothing, even on a route without a body.
             check_no_body(await request.body())
+        if request.scope.get(CLIENT, NO_CLIENT).has_left():  # Most of these changes are not commands in the log.
+            raise client_left()
 
 
 async def _on_error(request: Request, error: Exception) -> Response:

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, Protocol, TypeAlias
 
 from oarlock.api.http.errors import CONTENT_TYPE, ApiError, Headers, problem_body
+from oarlock.runtime.replica.types import NO_CLIENT
 from oarlock.runtime.sharing.usage import NO_CONNECTION, RequestUsage
 from oarlock.service.long_operations import WaitForDisconnect
 
@@ -29,6 +30,9 @@ The key may be absent, so read it with `scope.get`.
 
 ACCOUNT = "oarlock.account"
 """The ASGI scope key for the memory account of the request's connection. The key may be absent."""
+
+CLIENT = "oarlock.client"
+"""The ASGI scope key for the `Client` that reports whether the request was abandoned. The key may be absent."""
 
 CERTIFICATE = "oarlock.certificate"
 """The ASGI scope key for the TLS client's certificate, if it presented one. The value comes from `getpeercert`."""
@@ -110,7 +114,7 @@ def disconnect_of(receive: Receive) -> WaitForDisconnect:
 
 def usage_of(scope: Scope) -> RequestUsage:
     account = scope.get(ACCOUNT, NO_CONNECTION)
-    return RequestUsage(account, account.flow)
+    return RequestUsage(account, account.flow, 0, scope.get(CLIENT, NO_CLIENT))
 
 
 async def respond(send: Send, status: int, headers: Headers, body: bytes, *, head: bool = False) -> None:

@@ -16,6 +16,7 @@ from oarlock.api.counters import ERROR_STATUSES, OTHER, HttpCounts
 from oarlock.api.http.asgi import (
     ACCOUNT,
     CERTIFICATE_NAME,
+    CLIENT,
     CLIENT_CLOSED,
     SMALL_BODY_BYTES,
     STREAM_KEY,
@@ -43,6 +44,7 @@ from oarlock.api.routing.route import QueryCheck
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.runtime.node import Node
+from oarlock.runtime.replica.types import NO_CLIENT
 from oarlock.runtime.sharing.usage import NO_CONNECTION, RequestUsage
 from oarlock.service.auth import (
     ANONYMOUS,
@@ -254,7 +256,7 @@ class RawApp:
         This method never raises.
         """
         account = scope.get(ACCOUNT, NO_CONNECTION)
-        usage = RequestUsage(account, account.flow, len(body))
+        usage = RequestUsage(account, account.flow, len(body), scope.get(CLIENT, NO_CLIENT))
         request, node = FastRequest(self, write, usage), self.node
         try:
             if not node.clients.is_open:

@@ -22,7 +22,7 @@ from oarlock.machine.command import Command
 from oarlock.peers.messages import ERROR, Forward, ForwardedCommand, ForwardReply, ForwardResult
 from oarlock.raft.types import NodeId
 from oarlock.runtime.errors import RequestError, WriteInterrupted
-from oarlock.runtime.replica.types import Waiter
+from oarlock.runtime.replica.types import NO_CLIENT, Client, Waiter
 
 COMMAND_OVERHEAD_BYTES = 128  # the memory that a queued command uses in addition to its payload
 
@@ -38,6 +38,7 @@ class PendingWrite(Struct):
     is_leader_request: bool = False  # whether this is a leader-only request, which is not written to the log
     body: bytes | None = None  # the result of the leader's execution, if it is too large for the log
     seconds: float = 0.0  # its part of this member's window; see `sharing/write_admission.py`
+    client: Client = NO_CLIENT
     delayed_at: float | None = None  # when the leader began to wait for a comparison of the clocks
 
 

@@ -19,6 +19,8 @@ from oarlock.runtime.replica.reads import Reads
 
 # An idle stream sends a frame in every second heartbeat interval, and the response to that frame needs a third.
 STREAM_CHECK_HEARTBEATS = 3
+STALL_HEARTBEATS = 2.5  # A member that has not run for this long may have requests whose clients have given up.
+OLD_INPUT_SECONDS = 5.0  # After such a stall, it may take this long to accept and read the waiting connections.
 
 
 def shortest_pause_seconds(options: Options) -> float:
@@ -32,8 +34,13 @@ class PauseRecovery:
         self._core, self._reads = core, reads
         self.holds_writes = False
         self.resumed_at = -inf  # The time limits of waiting requests start again at this time.
+        self.old_input_until = -inf  # Until then, the kernel is asked whether the client of each write has left.
         self.probe_at = inf
         self._probes: set[int | None] = set()  # the contexts of the read index requests that can end the hold
+
+    def stalled(self, now: float) -> None:
+        """Records a pause of any length above STALL_HEARTBEATS, including one that the peers cannot have noticed."""
+        self.old_input_until = now + OLD_INPUT_SECONDS
 
     def resumed(self, now: float) -> None:
         self.holds_writes, self.resumed_at = True, now

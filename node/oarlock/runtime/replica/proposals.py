@@ -9,6 +9,7 @@ Invariants:
 * A forward takes only one hop. If a write may have been sent, it is never sent again, unless the receiver reports that
   it did not propose the write.
 * A rejection has the outcome `not_applied` only if the write can never be applied. See safety rule 8 (write outcomes).
+* A write whose client has left is neither proposed nor forwarded, because that client may have moved on.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from oarlock.raft.types import NOBODY, Entry, NodeId
 from oarlock.runtime.errors import (
     DamagedState,
     RequestError,
+    client_left,
     clock_ahead,
     leader_changed,
     no_leader,
@@ -49,7 +51,7 @@ from oarlock.runtime.replica.forwarding import (
 from oarlock.runtime.replica.outputs import Outputs
 from oarlock.runtime.replica.pause_recovery import PauseRecovery
 from oarlock.runtime.replica.peer_reports import PeerReports
-from oarlock.runtime.replica.types import ReplicaLimits, Waiter
+from oarlock.runtime.replica.types import NO_CLIENT, Client, ReplicaLimits, Waiter
 from oarlock.runtime.request_failures import request_error
 
 NEVER = float("inf")
@@ -105,6 +107,7 @@ class Proposals:
         grows: bool = True,
         is_leader_request: bool = False,
         seconds: float = 0.0,
+        client: Client = NO_CLIENT,
     ) -> None:
         """Queues a command for the next iteration.
 
@@ -125,7 +128,7 @@ class Proposals:
             )
         self.in_flight_bytes += size
         (self.leader_requests if is_leader_request else self.queue).append(
-            PendingWrite(command, waiter, grows, now, size, is_leader_request, None, seconds)
+            PendingWrite(command, waiter, grows, now, size, is_leader_request, None, seconds, client)
         )
 
     def has_room(self, command: Command) -> bool:
@@ -294,6 +297,16 @@ class Proposals:
             batch.append(queue.popleft())
         return batch
 
+    def _drop_abandoned(self, batch: list[PendingWrite], now: float) -> list[PendingWrite]:
+        """Rejects the writes whose clients have left, and returns the rest."""
+        has_old_input = now < self._pause.old_input_until
+        return [p for p in batch if not ((p.client.ended or has_old_input) and self._reject_if_abandoned(p))]
+
+    def _reject_if_abandoned(self, pending: PendingWrite) -> bool:
+        if has_left := pending.client.has_left():
+            self._reject(pending, client_left())
+        return has_left
+
     def _propose(self, now: float, wall_ms: int) -> None:
         batch = self._admit(self._next_batch(self.queue), now)
         if not batch:
@@ -316,6 +329,7 @@ class Proposals:
         All commands are rejected until the cluster has reached `min_voters`. While the cluster is low on space, a
         command is rejected if it needs more space. See safety rule 5 (disk failures and full disks).
         """
+        batch = self._drop_abandoned(batch, now)
         batch = [pending for pending in batch if not pending.command.of_access or self._check_clock(pending, now)]
         min_voters = self._core.committed_placed.configuration.min_voters
         low_on_address_space = self._reports.first_low_on_address_space()
@@ -430,6 +444,7 @@ class Proposals:
 
     def _forward(self, queue: deque[PendingWrite], now: float) -> None:
         batch = [pending for pending in self._next_batch(queue) if not self._reject_if_forwarded(pending)]
+        batch = self._drop_abandoned(batch, now)
         if not batch:
             return
         core = self._core

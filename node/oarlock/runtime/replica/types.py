@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias
 
 from msgspec import Struct
 
@@ -23,6 +23,28 @@ class ResultWaiter(Protocol):
     def done(self) -> bool: ...
     def set_result(self, result: Result, /) -> None: ...
     def set_exception(self, error: RequestError, /) -> None: ...
+
+
+class Client(Protocol):
+    """The client of a request. Its write is dropped if it leaves before the write is proposed or forwarded."""
+
+    @property
+    def ended(self) -> bool:
+        """True if the member has read the end of the connection or the call. This is cheap enough for every write."""
+
+    def has_left(self) -> bool:
+        """Returns True if the client no longer waits for the response. This may need a system call."""
+
+
+class _NoClient:
+    ended = False
+
+    def has_left(self) -> bool:
+        return False
+
+
+NO_CLIENT: Final[Client] = _NoClient()
+"""The client of a member's own command, of a forwarded write, or of a request without a connection."""
 
 
 class ReadWaiter(Protocol):

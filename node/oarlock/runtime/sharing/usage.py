@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from oarlock.runtime.replica.types import NO_CLIENT, Client
 from oarlock.runtime.sharing.fair_queue import Flow
 from oarlock.runtime.sharing.memory import Account, Grant, out_of_memory, unlimited_account
 from oarlock.runtime.sharing.uploads import Upload
@@ -20,6 +21,7 @@ class RequestUsage(Struct, gc=False):
     account: Account = NO_CONNECTION
     flow: Flow = NO_CONNECTION.flow  # (kind of work, name of the caller, number of the connection)
     request_bytes: int = 0
+    client: Client = NO_CLIENT  # It must not refer back to this record, which the garbage collector does not track.
     response_bytes: int = 0
     reserved_bytes: int = 0  # The protocol releases this memory when the request ends.
     upload: Upload | None = None  # the admission of a large HTTP body, which `release` closes

@@ -137,7 +137,7 @@ class WriteAdmission:
         # Without a leader, the time that the write has already waited counts toward its time limit.
         at = now if writes.has_leader else max(write.at, self._progress_at)
         try:
-            writes.submit(write.command, write.waiter, at, grows=write.grows, seconds=share)
+            writes.submit(write.command, write.waiter, at, grows=write.grows, seconds=share, client=write.usage.client)
         except RequestError as error:
             self._replica.outputs.reject(write.waiter, error.with_traceback(None))
         else:

@@ -56,7 +56,7 @@ class Batches:
         key = batch.idempotency_key and _key_within_batch(batch.idempotency_key, position)
         context = RequestContext(batch.caller, key, batch.fence)
         payload = encode_put(write.key, write.value) if isinstance(write, RangePut) else encode_delete(write.key)
-        context.usage = RequestUsage(batch.usage.account, batch.usage.flow, len(payload))
+        context.usage = RequestUsage(batch.usage.account, batch.usage.flow, len(payload), batch.usage.client)
         try:
             return context, self._consensus.submit(context, payload, grows=isinstance(write, RangePut))
         except RequestError as error:

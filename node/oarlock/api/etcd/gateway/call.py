@@ -26,6 +26,7 @@ class GatewayCall:
         self, metadata: Mapping[bytes, bytes], certificate_name: str | None, usage: RequestUsage, scheduler: Scheduler
     ) -> None:
         self.usage, self.account, self._scheduler = usage, usage.account, scheduler
+        self.client = usage.client
         self.listener: Listener | None = None
         self.metadata, self.certificate_name = metadata, certificate_name
         self.ended = False

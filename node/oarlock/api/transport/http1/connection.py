@@ -27,6 +27,7 @@ from oarlock.api.http.asgi import (
     ACCOUNT,
     CERTIFICATE,
     CERTIFICATE_NAME,
+    CLIENT,
     NO_BODY_TIMEOUT,
     ON_UPLOAD,
     UNTIL_CLOSED,
@@ -38,6 +39,7 @@ from oarlock.api.http.errors import ApiError, problem_body
 from oarlock.api.http.header_bytes import encode_headers
 from oarlock.api.limits import Limits
 from oarlock.api.transport.connections import SHUTDOWN_GRACE_SECONDS, IdleConnections, make_room
+from oarlock.api.transport.departures import Http1Client
 from oarlock.api.transport.endpoint import FastPathApp, HttpEndpoint, PortState
 from oarlock.api.transport.http1.header_cache import HeaderCache
 from oarlock.api.transport.http1.request_head import head_error, malformed
@@ -88,10 +90,11 @@ class BoundedProtocol(HttpToolsProtocol):
     __slots__ = (
         *("account", "active", "body_since", "cache_misses", "certificate_name", "deferred", "ended", "fast_app"),
         *("fast_writer", "head_bytes", "head_since", "incomplete_request", "on_drained", "output", "shutting_down"),
-        *("allotment", "allowed_head_bytes", "upload"),
+        *("allotment", "allowed_head_bytes", "sender", "upload"),
     )
 
     output: ConnectionOutput  # uvicorn also uses it, as `transport`.
+    sender: Http1Client
     limits: Limits
     shared: SharedInput | None  # Only the client port is shared among callers.
     rejected: dict[str, int]  # Closed connections by reason, for the metrics.
@@ -129,6 +132,7 @@ class BoundedProtocol(HttpToolsProtocol):
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn's own
         super().connection_made(transport)
         self.certificate_name = certificate_name(transport)
+        self.sender = Http1Client(transport, is_tls=self.scheme == "https")
         if self.shared is not None:
             address = self.client[0].removeprefix("::ffff:") if self.client else "unknown"
             self.account = self.shared.memory.account(str(self.certificate_name or address)[:MAX_NAME_LENGTH])
@@ -164,6 +168,7 @@ class BoundedProtocol(HttpToolsProtocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self.head_since = self.body_since = None
         self.deferred = b""
+        self.sender.mark_left()
         self.output.on_lost()
         if self.allotment is not None:
             self.allotment.release()
@@ -192,7 +197,7 @@ class BoundedProtocol(HttpToolsProtocol):
             if cached is not None and fits and self.fast_app is not None:
                 scope, body = cached
                 scope[CERTIFICATE_NAME] = self.certificate_name  # All connections of the port share the cached scope.
-                scope[ACCOUNT] = self.account
+                scope[ACCOUNT], scope[CLIENT] = self.account, self.sender
                 if self.fast_app.knows_caller(scope):
                     self._serve_cached(self.fast_writer, scope, body)
                     return
@@ -265,6 +270,7 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def eof_received(self) -> bool:  # type: ignore[override]  # uvicorn's version closes despite pending requests
         """Handles a half-close. The client may still be reading, so every complete request gets its response first."""
+        self.sender.ended = True
         if self.output.closed:
             return False
         self._parse_deferred()
@@ -337,6 +343,7 @@ class BoundedProtocol(HttpToolsProtocol):
         self.active = cycle
         cycle.scope[CERTIFICATE_NAME] = self.certificate_name  # type: ignore[literal-required]
         cycle.scope[ACCOUNT] = self.account  # type: ignore[literal-required]
+        cycle.scope[CLIENT] = self.sender  # type: ignore[literal-required]
         if self._takes_fast_path(cycle):
             if cycle.more_body:
                 self.incomplete_request = cycle

@@ -16,6 +16,7 @@ from math import inf
 from typing import Final, Protocol
 
 from oarlock.api.rpc import PAUSED_STREAM_SECONDS, Code, Listener, Method, RpcError
+from oarlock.api.transport.departures import silence_of_closed
 from oarlock.api.transport.http2.encoding import (
     NOT_APPLIED,
     OK_TRAILERS,
@@ -35,7 +36,9 @@ from oarlock.api.transport.http2.encoding import (
 from oarlock.api.transport.http2.port import SMALL_BYTES, GrpcPort
 from oarlock.api.transport.http2.session import Session
 from oarlock.api.transport.http2.upload_credit import InputWait, UploadCredit
+from oarlock.api.transport.output import ConnectionOutput
 from oarlock.base.event_logging import log
+from oarlock.runtime.replica.types import Client
 from oarlock.runtime.sharing.memory import EVICTION_SECONDS, REQUEST_COPIES, Account
 from oarlock.runtime.sharing.uploads import Upload
 from oarlock.runtime.sharing.usage import LARGE_BYTES
@@ -118,6 +121,7 @@ class CallOwner(Protocol):
     """The interface that a call requires from its connection."""
 
     port: GrpcPort
+    output: ConnectionOutput
     session: Session
     credit: UploadCredit
     account: Account
@@ -161,6 +165,14 @@ class GrpcCall:
     @property
     def certificate_name(self) -> str | None:
         return self._owner.certificate_name
+
+    @property
+    def client(self) -> Client:
+        return self
+
+    def has_left(self) -> bool:
+        """Implements `runtime.replica.types.Client`. HTTP/2 has no half-close of a connection."""
+        return self.ended or silence_of_closed(self._owner.output.transport) is not None
 
     @property
     def streams(self) -> bool:

@@ -20,6 +20,7 @@ from oarlock.api.counters import OTHER
 from oarlock.api.http.asgi import (
     ACCOUNT,
     CERTIFICATE_NAME,
+    CLIENT,
     LINGER_SECONDS,
     NO_BODY_TIMEOUT,
     NO_STORE,
@@ -102,7 +103,7 @@ class HttpRequest:
         except ApiError as error:
             self._reject("malformed", error)
             return
-        scope[CERTIFICATE_NAME], scope[ACCOUNT] = owner.certificate_name, owner.account
+        scope[CERTIFICATE_NAME], scope[ACCOUNT], scope[CLIENT] = owner.certificate_name, owner.account, self._response
         self._expects_continue = dict(fields).get(b"expect", b"").lower() == b"100-continue"
         if scope["raw_path"] in owner.port.methods:
             self._reject("not_grpc", ApiError("not_grpc", _NOT_GRPC))

@@ -13,6 +13,7 @@ from typing import Final
 from oarlock.api.http.asgi import Message, ResponseStream
 from oarlock.api.http.errors import Headers
 from oarlock.api.http.header_bytes import HeaderBytes, decode_headers
+from oarlock.api.transport.departures import silence_of_closed
 from oarlock.api.transport.endpoint import PortState
 from oarlock.api.transport.http2.call import PROGRESS_BYTES, CallOwner
 from oarlock.api.transport.http2.port import SMALL_BYTES
@@ -50,6 +51,10 @@ class HttpResponse:
             self.changed.clear()
             await self.changed.wait()
         self.write(message.get("body", b""), last=not message.get("more_body", False))
+
+    def has_left(self) -> bool:
+        """Implements `runtime.replica.types.Client`. HTTP/2 has no half-close of a connection."""
+        return self.ended or silence_of_closed(self._owner.output.transport) is not None
 
     def stream(self) -> ResponseStream:
         return self
