@@ -110,7 +110,7 @@ class Batches:
     ) -> tuple[RequestContext, asyncio.Future[Result] | RequestError]:
         key = batch.idempotency_key and _key_within_batch(batch.idempotency_key, position)
         context, command = RequestContext(batch.caller, key), _command(write)
-        context.usage = RequestUsage(batch.usage.account, batch.usage.flow, len(command))
+        context.usage = RequestUsage(batch.usage.account, batch.usage.flow, len(command), batch.usage.client)
         payload = until_write_batches(command) if until_activation else command
         try:
             if write.fence is not None:
