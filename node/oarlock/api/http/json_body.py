@@ -109,15 +109,26 @@ def decode_body(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]] =
     return decoded
 
 
-def decode_in_steps(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]], max_parts: int) -> Steps[T]:
-    """Works like `decode_body`, but yields after each pass over the body."""
+def decode_in_steps(
+    body: bytes, shape: type[T], inner: Mapping[str, type[Struct]], max_parts: int, *, has_defaults: bool = True
+) -> Steps[T]:
+    """Works like `decode_body`, but yields after each pass over the body.
+
+    If every default in `shape` is UNSET, clear `has_defaults`, which allows a faster check for duplicate keys.
+    """
     check_size(body, max_parts)
     yield
     decoded = _decode(body, shape, inner)
     yield
-    check_duplicate_keys(body)
+    if has_defaults or not _keeps_all_strings(body, decoded):
+        check_duplicate_keys(body)
     yield
     return decoded
+
+
+def _keeps_all_strings(body: bytes, decoded: Struct) -> bool:
+    """A duplicate key loses at least two quotes. Only the escape for a quote could make up for them."""
+    return b"\\u0022" not in body and msgspec.json.encode(decoded).count(b'"') == body.count(b'"')
 
 
 def _decode(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]]) -> T:

@@ -114,7 +114,8 @@ class BatchRoutes:
     async def run_batch(self, request: Request) -> Response:
         body, usage = await self._app.read_body(request), request.headers.context.usage
         reserve_parts(usage, body, MAX_BATCH_PARTS)
-        decoding = decode_in_steps(body, BatchBody, _ITEM_TYPES, MAX_BATCH_PARTS)
+        # Only a nested transaction has defaults, and a batch rejects that anyway.
+        decoding = decode_in_steps(body, BatchBody, _ITEM_TYPES, MAX_BATCH_PARTS, has_defaults=False)
         is_small = len(body) <= LARGE_BYTES
         batch = complete(decoding) if is_small else await run_steps(self._node.scheduler, usage, decoding)
         check_batch_body(batch)

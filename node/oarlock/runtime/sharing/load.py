@@ -9,8 +9,8 @@ Invariants:
 from __future__ import annotations
 
 import re
-from collections import deque
-from collections.abc import Callable
+from collections import Counter, deque
+from collections.abc import Callable, Sequence
 from math import inf
 from time import perf_counter
 from typing import Any, Final, TypeAlias
@@ -95,6 +95,14 @@ class LoadTable:
         """Counts the keys that a scan has read so far. In a flood of scans, none may end for many seconds."""
         self.row_of(usage.flow[1], usage.key).keys += usage.keys - usage.counted_keys
         usage.counted_keys = usage.keys
+
+    def record_keys(self, usage: RequestUsage, keys: Sequence[bytes]) -> None:
+        """Counts each key of a batch under its own prefix, because a client merges unrelated calls into one batch."""
+        for prefix, count in Counter([_match_prefix(key)[0] for key in keys]).items():
+            self.row_of(usage.flow[1], prefix).keys += count
+        usage.key = usage.key or next(iter(keys), b"")
+        usage.keys += len(keys)
+        usage.counted_keys += len(keys)
 
     def row_of(self, caller: object, key: bytes) -> Load:
         """Returns the current row, to which a stream adds its traffic. Do not keep the row."""

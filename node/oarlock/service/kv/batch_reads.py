@@ -29,7 +29,8 @@ class BatchReads:
     ) -> AsyncIterator[tuple[int, list[ReadResult]]]:
         """Yields the revision of the batch and the next results. An exception in `reads` becomes its own result."""
         node, usage = self._node, context.usage
-        usage.key, usage.keys = next((read.key for read in reads if isinstance(read, KeyRead)), b""), len(reads)
+        node.load.record_keys(usage, [read.key for read in reads if isinstance(read, KeyRead)])
+        node.metrics.reads += max(0, len(reads) - 1)  # The barrier counts as one read.
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
         done, revision, free_bytes = 0, None, RESPONSE_BYTES
         while revision is None or (done < len(reads) and free_bytes > 0):

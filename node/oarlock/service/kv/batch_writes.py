@@ -84,8 +84,8 @@ class BatchWrites:
         """
         assert context.fence is None, "each write has its own fence"
         usage = context.usage
-        usage.key = next((write.key for write in writes if not isinstance(write, RequestError)), b"")
-        usage.keys = usage.write_steps = len(writes)
+        self._node.load.record_keys(usage, [write.key for write in writes if not isinstance(write, RequestError)])
+        usage.write_steps = len(writes)
         await self._consensus.require_version(WRITE_BATCHES_SINCE, "a batch with `writes`")
         commands = await self._commands(context, writes)
         identity = _identity(writes) if context.idempotency_key else b""

@@ -53,7 +53,6 @@ class Batches:
             BatchPut(step.key, step.value, fence) if isinstance(step, RangePut) else BatchDelete(step.key, fence)
             for step in checked
         ]
-        context.usage.key, context.usage.keys = writes[0].key if writes else b"", len(writes)
         results: dict[int, OperationResult] = {}  # by position
         try:
             if self._node.environment.cluster_version < WRITE_BATCHES_SINCE:
@@ -93,6 +92,8 @@ class Batches:
         until_activation: bool,
     ) -> None:
         """Proposes the writes that have no result yet. A write gets no result if the activation has overtaken it."""
+        if not batch.usage.keys:
+            self._node.load.record_keys(batch.usage, [write.key for write in writes])
         if not batch.usage.reserve((len(writes) - len(results)) * WRITE_BYTES):
             raise out_of_memory()
         tasks = {}

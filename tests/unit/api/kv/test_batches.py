@@ -195,6 +195,23 @@ async def test_a_malformed_batch_is_rejected_as_a_whole(member: RunningMember) -
     assert await batch(member, "writes", idempotency_key="1") == await batch(member, "reads") == []
 
 
+async def test_a_duplicate_field_is_rejected_however_quotes_are_escaped(member: RunningMember) -> None:
+    for value in (b"v", rb"\"\"", rb"\u0022\u0022", rb"\u0022\u0022\u0022\u0022"):
+        for duplicate, status in ((b"", 200), (b',"ttl_seconds":5', 400), (b',"put":"b"', 400)):
+            body = b'{"writes":[{"put":"a","value":"%s","ttl_seconds":9%s}]}' % (value, duplicate)
+            assert (await member.client.post("/v1/batch", content=body)).status_code == status, body
+
+
+async def test_each_key_counts_toward_the_load_of_its_own_prefix(member: RunningMember) -> None:
+    keys, reads = ["a/1", "b/1", "b/2"], member.node.metrics.reads
+    await batch(member, "writes", *({"put": key, "value": ""} for key in keys))
+    await batch(member, "operations", *({"delete": key} for key in keys))
+    await batch(member, "reads", *({"get": key} for key in keys))
+    rows = [(key[1], load.keys) for _, period in member.node.load.periods for key, load in period.items()]
+    assert [sum(count for prefix, count in rows if prefix == wanted) for wanted in (b"a/", b"b/")] == [3, 6]
+    assert member.node.metrics.reads == reads + 3
+
+
 async def test_a_full_batch_takes_one_entry_and_one_record_and_is_applied_once(member: RunningMember) -> None:
     fence = {"name": "l", "token": (await post(member, {"ttl_seconds": 60}, "locks/l")).json()["token"]}
     writes = [put | {"ttl_seconds": 60, "if_revision": 0, "fence": fence} for put in puts(1000)]
