@@ -68,7 +68,7 @@ async def test_each_backup_has_the_writes_before_it(tmp_path: Path) -> None:
             assert number % 2 or response.headers["oarlock-snapshot-revision"] == str(revision)
             (tmp_path / str(number)).write_bytes(response.content)
             assert keys_in(tmp_path / str(number)) == wanted, number
-            assert (await member.client.get("/v1/snapshot")).content == response.content
+            assert (await member.client.get("/v1/snapshot?fresh=false")).content == response.content
 
 
 async def test_a_backup_of_a_restored_cluster_is_restored_in_turn(tmp_path: Path) -> None:

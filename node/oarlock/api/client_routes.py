@@ -157,9 +157,9 @@ async def overview(request: Request, after: After = None) -> Response:
     dependencies=[STRICT_QUERY],
     responses={200: {"content": {OCTETS: {"schema": BINARY_SCHEMA}}, "description": "The snapshot file."}},
 )
-async def snapshot(request: Request, fresh: Fresh = False) -> Response:
-    """Returns the latest completed snapshot as a file. This file is a consistent backup. The `Repr-Digest` header
-    contains the SHA-256 digest of the file."""
+async def snapshot(request: Request, fresh: Fresh = True) -> Response:
+    """Returns an up-to-date snapshot as a file, or with `fresh=false` the latest completed one. This file is a
+    consistent backup. The `Repr-Digest` header contains the SHA-256 digest of the file."""
     caller = request.scope.get(CALLER_KEY) or ANONYMOUS
     return await snapshot_response(node_of(request), limits_of(request), caller, _common_headers(request), fresh=fresh)
 

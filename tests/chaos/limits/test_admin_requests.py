@@ -93,7 +93,7 @@ async def start_all_downloads(cluster: LimitedCluster) -> list[Download]:
     for number in range(STATE_MIB):
         assert (await http.request(f"PUT /v1/kv/{number}", os.urandom(MIB))).status == 201
     downloads = [await Download.start(cluster, follower.ports[0]) for _ in range(DOWNLOADS)]
-    rejected = await (await cluster.connect(member=follower)).request("GET /v1/snapshot")
+    rejected = await (await cluster.connect(member=follower)).request("GET /v1/snapshot?fresh=false")
     assert error_of(rejected) == (429, "overloaded")
     assert f"{DOWNLOADS} clients are already downloading" in rejected.problem["detail"]
     await cluster.kill_leader()

@@ -75,14 +75,15 @@ def connect(member: CertifyingMember, kind: str, *, tls: bool) -> socket.socket:
 
 
 async def keys_below(url: str, prefix: str) -> set[str]:
-    async with httpx.AsyncClient(trust_env=False, timeout=30) as http:
+    async with httpx.AsyncClient(verify=False, trust_env=False, timeout=30) as http:
         return {item["key"] for item in (await http.get(f"{url}/v1/kv?prefix={prefix}")).json()["items"]}
 
 
 async def until_written(url: str, keys: set[str], prefix: str) -> None:
-    async with asyncio.timeout(30):
-        while not keys <= await keys_below(url, prefix):
-            await asyncio.sleep(0.05)
+    async def are_written() -> bool:
+        return keys <= await keys_below(url, prefix)
+
+    await eventually(are_written, interval=0.05)
 
 
 async def test_a_member_that_resumes_applies_only_the_writes_of_waiting_clients(tmp_path: Path) -> None:
@@ -118,7 +119,7 @@ async def test_a_waiting_write_is_dropped_if_its_client_leaves(
     async with served_pair(tmp_path) as (leader, follower):
         member = leader if role == "leader" else follower
         writes, admission = member.node.driver.replica.writes, member.node.driver.admission
-        async with httpx.AsyncClient(trust_env=False) as http:
+        async with httpx.AsyncClient(verify=False, trust_env=False) as http:
             await http.post(f"{member.url}/v3/kv/range", json={"key": "YQ=="})  # This creates the first revision.
         if cause == "no leader":
             writes._pause.holds_writes = True

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import pytest
 from fastapi import FastAPI
 from fastapi.routing import APIRoute
+from tests.support.etcd_kv import UnaryCall
 from tests.support.in_process_member import TOKEN, RunningMember, running_member
 from tests.support.raw_http import Port, Response
 from tests.unit.api.support import Ledger
@@ -29,6 +30,7 @@ from oarlock.api.kv import app as kv_app
 from oarlock.api.machine import app as machine_app
 from oarlock.api.peer_port import PeerApp
 from oarlock.api.routing.route import RAW_BYTES, Route
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.service.consensus import Consensus
 from oarlock.service.kv.first_revision import FirstRevision
 from oarlock.service.store import Store
@@ -204,6 +206,18 @@ async def test_every_writing_method_of_etcd_is_strict_in_the_gateway(member: Run
     arguments = (Store(consensus), Headers(member.node), member.limits, FirstRevision(consensus))
     writes = {procedure.path for procedure in all_procedures(consensus, *arguments) if procedure.writes}
     assert writes <= {route.method_path for route in gateway.ROUTES.values() if route.is_strict}
+
+
+@pytest.mark.parametrize("name", [b"oarlock-fence", b"idempotency-key"])
+async def test_grpc_rejects_a_fence_or_an_idempotency_key_on_a_write(member: RunningMember, name: bytes) -> None:
+    methods = ClientApp(member.node, member.limits, member.counts).etcd.methods
+    put, read = UnaryCall("Put", slow=False), UnaryCall("Range", slow=False)
+    put.metadata[name] = read.metadata[name] = b"nightly;42"
+    methods["/etcdserverpb.KV/Put"].start(put, pb.PutRequest(key=b"a").SerializeToString())
+    code, message, outcome = await put.status()
+    assert (code, name.decode() in message, outcome) == ("INVALID_ARGUMENT", True, "not_applied")
+    methods["/etcdserverpb.KV/Range"].start(read, pb.RangeRequest(key=b"a").SerializeToString())
+    assert (await read.response()).kvs[0].value == b"old"
 
 
 PUT = {"key": "YQ==", "value": base64.b64encode(b"new").decode()}

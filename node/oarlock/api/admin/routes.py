@@ -191,7 +191,7 @@ async def snapshot(request: Request) -> Response:
     dependencies=[STRICT_QUERY],
 )
 async def backup(request: Request, fresh: Fresh = True) -> Response:
-    """Returns an up-to-date snapshot as a file, like `GET /v1/snapshot?fresh=true` on the client port. The
+    """Returns an up-to-date snapshot as a file, like `GET /v1/snapshot` on the client port. The
     `Oarlock-Snapshot-Revision` header contains the snapshot's revision."""
     node = node_of(request)
     headers = {CLUSTER_HEADER: quote(node.cluster_id or "")}

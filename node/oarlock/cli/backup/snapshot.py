@@ -112,7 +112,7 @@ def save(
         if is_on_command_line(context, "token_file"):
             raise CommandError("--token-file applies only to a peer URL: give that URL with --peer", USAGE)
         with connect(endpoint, client_token) as client, checked_download(file, scratch_dir) as out:
-            urls, path = client.ordered_urls(), "/v1/snapshot" + ("" if last else "?fresh=true")
+            urls, path = client.ordered_urls(), "/v1/snapshot" + ("?fresh=false" if last else "?fresh=true")
             with client.connection(MIN_SECONDS) as http:
                 size, index = _fetch(http, urls, path, out, _check_client_port)
     saved = f"saved {size} bytes to {file} (the state at log index {index})"

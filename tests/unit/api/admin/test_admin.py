@@ -139,8 +139,8 @@ async def test_snapshot_is_taken_and_served_with_its_digest(tmp_path: Path) -> N
         head = await member.client.head("/v1/snapshot")
         assert dict(head.headers) | {"x-request-id": ""} == dict(served.headers) | {"x-request-id": ""}
         await member.client.put("/v1/kv/a", content=b"2")
-        last = await member.client.get("/v1/snapshot")
-        fresh = await member.client.get("/v1/snapshot?fresh=true")
+        last = await member.client.get("/v1/snapshot?fresh=false")
+        fresh = await member.client.get("/v1/snapshot")
         assert last.headers["oarlock-snapshot-index"] == str(taken["index"])
         assert int(fresh.headers["oarlock-snapshot-index"]) > taken["index"]
         model = (await status(member)).snapshot

@@ -182,6 +182,7 @@ async def test_no_response_is_written_to_a_disconnected_client(member: RunningMe
     port.app = Counting(member)  # type: ignore[method-assign, assignment]
     protocol, transport = port.connect()
     protocol.data_received(put(b"/v1/kv/left"))
+    await asyncio.sleep(0)  # The write is proposed. Otherwise, the member would drop it.
     protocol.connection_lost(None)
     async with asyncio.timeout(10):
         while (await member.client.get("/v1/kv/left")).status_code == 404:  # noqa: ASYNC110

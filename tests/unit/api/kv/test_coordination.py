@@ -401,6 +401,16 @@ async def test_fenced_write_cannot_take_its_lock_off_the_lease(member: RunningMe
         assert (await ok(await http.post("/v1/revert", json=revert, headers=fence)))["conflicts"] == [0]
 
 
+async def test_the_header_cache_does_not_skip_the_check_of_a_fenced_put(member: RunningMember) -> None:
+    fence, key = await fence_of_lock(member.client, "cached")
+    connection = Connection(Port(ClientApp(member.node, member.limits, member.counts)))
+    lines = f"host: 127.0.0.1\r\noarlock-fence: {fence['oarlock-fence']}\r\ncontent-length: 1\r\n\r\nx"
+    for count, target in enumerate(("cached-data", "cached-data", "cached-data", key), 1):
+        connection.send(f"PUT /v1/kv/{target} HTTP/1.1\r\n{lines}".encode())
+        await until(member.node, lambda count=count: len(connection.responses) == count)
+    assert [response.status for response in await connection.finish()] == [201, 200, 200, 400]
+
+
 async def test_fenced_write_that_keeps_its_lock_is_applied(member: RunningMember) -> None:
     http, port = member.client, Port(ClientApp(member.node, member.limits, member.counts))
     fence, key = await fence_of_lock(http, "desk")

@@ -96,7 +96,9 @@ async def test_compression_does_not_touch_the_newest_snapshot(tmp_path):
         _, newest = await two_snapshots(member)
         member.node.driver.data.snapshots.file_for(newest.digest).with_name("meta").write_bytes(b"rotten")
         await keep_house(member)
-        assert hashlib.sha256((await member.client.get("/v1/snapshot")).content).hexdigest() == newest.digest
+        assert (
+            hashlib.sha256((await member.client.get("/v1/snapshot?fresh=false")).content).hexdigest() == newest.digest
+        )
 
 
 @pytest.mark.slow
@@ -128,7 +130,7 @@ async def test_member_starts_from_a_compressed_snapshot_and_takes_a_new_one(tmp_
         if then != "a backup":
             await keep_house(member)
         else:
-            backup = await member.client.get("/v1/snapshot")
+            backup = await member.client.get("/v1/snapshot?fresh=false")
             assert hashlib.sha256(backup.content).hexdigest() == snapshots.newest.digest
         assert files(tmp_path) == ["state.mdb.zst", "state.mdb"]
 
