@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from hashlib import sha256
 from typing import Final, Generic, TypeAlias, TypeVar
 
-from msgspec import Struct
+from msgspec import Struct, msgpack
 
 from oarlock.kv.commands import Compare
 from oarlock.machine import Result
+from oarlock.runtime.errors import RequestError
 
 T = TypeVar("T")
 
@@ -51,6 +53,37 @@ class LeaseOption(Struct, frozen=True):
 
     lease: int = 0
     ttl_ms: int = 0
+
+
+class BatchPut(Struct, frozen=True, array_like=True, tag=1, gc=False):
+    key: bytes
+    value: bytes
+    fence: Fence | None = None
+    if_revision: int | None = None  # With 0, the key must not exist.
+    lease: int = 0
+    ttl_ms: int = 0
+
+
+class BatchDelete(Struct, frozen=True, array_like=True, tag=2, gc=False):
+    key: bytes
+    fence: Fence | None = None
+    if_revision: int | None = None
+
+
+class BatchIncrement(Struct, frozen=True, array_like=True, tag=3, gc=False):
+    key: bytes
+    by: int
+    fence: Fence | None = None
+    ttl_ms: int = 0
+
+
+Write: TypeAlias = BatchPut | BatchDelete | BatchIncrement
+_encoder: Final = msgpack.Encoder(enc_hook=lambda error: error.code)
+
+
+def identity_of(writes: Sequence[Write | RequestError]) -> bytes:
+    """Returns the same digest for every attempt of a batch, so the tags and fields of the writes must never change."""
+    return sha256(_encoder.encode(writes)).digest()
 
 
 class PutResult(Struct, frozen=True, gc=False):

@@ -32,6 +32,8 @@ from oarlock.kv.commands import (
     until_write_batches,
 )
 from oarlock.machine import Command, Result, Status
+from oarlock.service.errors import invalid_argument
+from oarlock.service.types import BatchDelete, BatchIncrement, BatchPut, Fence, identity_of
 
 amounts = st.sampled_from([1, -1, 0, MAX_INTEGER, MIN_INTEGER])
 increments = st.builds(Increment, keys, amounts, st.sampled_from(LEASES), st.sampled_from([0, 4000]))
@@ -66,6 +68,8 @@ def test_the_commands_and_their_results_keep_the_encoding_of_cluster_version_6()
     assert encode(batch).hex() == "921192c4089510c4016bff020391a161"
     results = [Result(Status.CREATED, 301, pack_number(1)), Result(Status.NOT_FOUND, 301)]
     assert pack_results(300, results).hex() == "95cd012c410102c400"
+    requested = [BatchPut(b"a", b"1", Fence(b"l", 1)), BatchDelete(b"a"), BatchIncrement(b"a", 1), invalid_argument("")]
+    assert identity_of(requested).hex()[:16] == "0da9c923cf0a0370"
 
 
 def test_the_activation_enables_the_commands_and_ends_the_separate_commands_of_a_batch(tmp_path: Path) -> None:

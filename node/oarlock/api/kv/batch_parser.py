@@ -19,8 +19,7 @@ from oarlock.api.limits import Limits
 from oarlock.kv.commands import MAX_INTEGER, MIN_INTEGER
 from oarlock.kv.reads.many_keys import KeyRead
 from oarlock.service.errors import ServiceError
-from oarlock.service.kv.batch_writes import BatchDelete, BatchIncrement, BatchPut, Write
-from oarlock.service.types import Fence
+from oarlock.service.types import BatchDelete, BatchIncrement, BatchPut, Fence, Write
 
 MAX_BATCH_OPERATIONS: Final = 1000
 

@@ -8,11 +8,7 @@ of each rejected write. A retry then gets the results of the first attempt (safe
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from hashlib import sha256
 from typing import Final, TypeAlias
-
-import msgspec
-from msgspec import Struct
 
 from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
 from oarlock.cluster.versions import WRITE_BATCHES_SINCE
@@ -38,36 +34,22 @@ from oarlock.service.errors import ServiceError, check_ok
 from oarlock.service.kv.keys import conditional_write, increment_result, put_result, txn_put_result
 from oarlock.service.long_operations import STEP_ITEMS, share_loop
 from oarlock.service.txn.fences import check_keeps_lock, may_be_key_of_lock
-from oarlock.service.types import Conditions, DeleteResult, Fence, IncrementResult, PutResult
+from oarlock.service.types import (
+    BatchDelete,
+    BatchIncrement,
+    BatchPut,
+    Conditions,
+    DeleteResult,
+    IncrementResult,
+    PutResult,
+    Write,
+    identity_of,
+)
 
 _NOT_FOUND, _REJECTED = int(Status.NOT_FOUND), int(Status.REJECTED)
 _NO_SPACE: Final = "out_of_space"
-_encoder: Final = msgspec.msgpack.Encoder(enc_hook=lambda error: error.code)
 
 
-class BatchPut(Struct, frozen=True, array_like=True, tag=1, gc=False):
-    key: bytes
-    value: bytes
-    fence: Fence | None = None
-    if_revision: int | None = None  # With 0, the key must not exist.
-    lease: int = 0
-    ttl_ms: int = 0
-
-
-class BatchDelete(Struct, frozen=True, array_like=True, tag=2, gc=False):
-    key: bytes
-    fence: Fence | None = None
-    if_revision: int | None = None
-
-
-class BatchIncrement(Struct, frozen=True, array_like=True, tag=3, gc=False):
-    key: bytes
-    by: int
-    fence: Fence | None = None
-    ttl_ms: int = 0
-
-
-Write: TypeAlias = BatchPut | BatchDelete | BatchIncrement
 WriteResult: TypeAlias = PutResult | DeleteResult | IncrementResult | RequestError
 
 
@@ -88,7 +70,7 @@ class BatchWrites:
         usage.write_steps = len(writes)
         await self._consensus.require_version(WRITE_BATCHES_SINCE, "a batch with `writes`")
         commands = await self._commands(context, writes)
-        identity = _identity(writes) if context.idempotency_key else b""
+        identity = identity_of(writes) if context.idempotency_key else b""
         try:
             result = await self._propose(context, writes, commands, identity)
         except RequestError as error:
@@ -200,8 +182,3 @@ def result_of(write: Write, result: Result) -> WriteResult:
         return DeleteResult(1, check_ok(result).revision)
     except ServiceError as error:
         return error.with_traceback(None)
-
-
-def _identity(writes: Sequence[Write | RequestError]) -> bytes:
-    """Returns the same digest for every attempt. The tags and fields of the writes must therefore never change."""
-    return sha256(_encoder.encode(writes)).digest()

@@ -27,11 +27,11 @@ from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import invalid_argument
-from oarlock.service.kv.batch_writes import BatchDelete, BatchPut, BatchWrites, result_of
+from oarlock.service.kv.batch_writes import BatchWrites, result_of
 from oarlock.service.long_operations import collect, complete, run_steps, share_loop
 from oarlock.service.txn.fences import check_keeps_lock
 from oarlock.service.txn.plans import TxnRequest, TxnStep, check_permissions
-from oarlock.service.types import DeleteResult, PutResult
+from oarlock.service.types import BatchDelete, BatchPut, DeleteResult, PutResult
 
 WRITE_BYTES: Final = 3 << 10  # the memory of the task for one separate command
 STEP_WRITES: Final = 64
