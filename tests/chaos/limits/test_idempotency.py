@@ -9,6 +9,7 @@ from tests.chaos.limits.clients import error_of, statuses
 from tests.chaos.limits.limited_cluster import limited_cluster
 
 from oarlock.client import AsyncClient
+from oarlock.service.kv.batches import _key_within_batch
 
 RECORDS = 1_048_576
 
@@ -29,7 +30,10 @@ async def test_longest_idempotency_key() -> None:
 @pytest.mark.timeout(600)
 @pytest.mark.limit("Idempotency keys")
 async def test_1048576_idempotency_records() -> None:
-    """Each write of a batch has its own record. The table must be full before the first record expires."""
+    """The table must be full before the first record expires, which only batches are fast enough for.
+
+    Each write of a batch has its own record only if one of them already has such a record, as after an upgrade.
+    """
     batch = json.dumps({"operations": [{"delete": "k"}] * 512}).encode()
     async with limited_cluster() as cluster:
         urls = [member.client_url for member in cluster.members.values()]
@@ -37,6 +41,9 @@ async def test_1048576_idempotency_records() -> None:
             async with cluster.phase("1,048,576 idempotency records"):
                 connections = [await cluster.connect() for _ in range(4)]
                 for start in range(0, RECORDS // 512, 4):
+                    for number, connection in enumerate(connections, start):
+                        connection.send("DELETE /v1/kv/k", b"", f"Idempotency-Key: {_key_within_batch(str(number), 0)}")
+                    assert await statuses(connections) == {404: 4}
                     for number, connection in enumerate(connections, start):
                         connection.send("POST /v1/batch", batch, f"Idempotency-Key: {number}")
                     assert await statuses(connections) == {200: 4}

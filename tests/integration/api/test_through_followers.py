@@ -69,6 +69,19 @@ async def test_repeat_through_another_member_gets_the_first_result(running: Proc
     assert len({a.json()["revision"] for a in responses}) == 1
 
 
+async def test_batch_is_applied_once_and_read_through_any_member(running: ProcessCluster) -> None:
+    leader, (one, other) = await _split(running)
+    body, headers = {"writes": [{"increment": "merged", "ttl_seconds": 600}] * 1000}, {"idempotency-key": "merged"}
+    async with httpx.AsyncClient(trust_env=False, timeout=15) as http:
+        bodies = []
+        for writer, reader in ((one, other), (other, leader), (leader, one)):
+            bodies.append((await http.post(f"{writer.client_url}/v1/batch", json=body, headers=headers)).json())
+            read = await http.post(f"{reader.client_url}/v1/batch", json={"reads": [{"get": "merged"}]})
+            assert read.json()["results"][0]["value"] == "1000"
+    assert [result["value"] for result in bodies[0]["results"]] == list(range(1, 1001))
+    assert bodies[0] == bodies[1] == bodies[2]
+
+
 async def test_client_that_half_closes_its_connection_gets_the_response_to_a_write(running: ProcessCluster) -> None:
     """As `nc -N`, socat and some proxies do; the answer takes a round of the cluster."""
     for member in running.members.values():
