@@ -52,6 +52,7 @@ VALID_BODIES: dict[str, Any] = {
     "/v1/compact": {"revision": 1},
     "/v1/txn": {"then": [{"put": "a", "value": "1"}]},
     "/v1/batch": {"operations": [{"put": "a", "value": "1"}]},
+    "/v1/increment": {"key": "count"},
     "/v1/revert": {"since": 0, "changes": [{"key_b64": "YQ==", "value_b64": "", "mod_revision": 0}]},
     "POST /v1/leases": {"ttl_seconds": 60},
     "POST /v1/locks/{name}": {"ttl_seconds": 60},
