@@ -18,6 +18,7 @@ import gc
 import os
 import signal
 import sys
+from collections.abc import Mapping
 
 from oarlock.cli.interrupts import exit_at_once_on_interrupt, handles_interrupt
 
@@ -27,7 +28,7 @@ WRAPPERS = ("lock", "elect")
 
 def main() -> None:
     """Runs the CLI. Heavy imports are deferred until a command runs, so that `--help` is fast."""
-    name = _command_name(sys.argv[1:])
+    name, is_completion = _command_name(sys.argv[1:]), "_OARLOCK_COMPLETE" in os.environ
     if name in WRAPPERS and handles_interrupt():
         signal.signal(signal.SIGINT, signal.SIG_DFL)  # A wrapper is terminated by the signal, as its command would be.
     exit_at_once_on_interrupt()
@@ -43,9 +44,13 @@ def main() -> None:
 
         # The background writers start before the arguments are parsed, so that they also write a usage error.
         stdio.write_in_background()
-    from oarlock.cli.app import build_app
+    from oarlock.cli.app import COMMANDS, build_app, build_outline
 
-    app = build_app(name)
+    if is_completion:
+        typed = _command_name(_finished_words(os.environ))
+        app = build_app(typed) if typed in COMMANDS else build_outline()
+    else:
+        app = build_outline() if sys.argv[1:] in ([], ["-h"], ["--help"]) else build_app(name)
     gc.freeze()  # The collections at exit then skip the objects of the imported modules.
     if name != "serve":  # A member tunes the collector itself, in `tune_gc`.
         gc.set_threshold(*thresholds)  # Otherwise, a few objects in a reference cycle could keep large buffers.
@@ -57,6 +62,14 @@ def _command_name(arguments: list[str]) -> str:
     while arguments[1:] and arguments[0].startswith("-") and arguments[0] not in ("-h", "--help", "--"):
         arguments = arguments[1 if _has_value(arguments[0]) else 2 :]
     return arguments[0] if arguments else ""
+
+
+def _finished_words(environment: Mapping[str, str]) -> list[str]:
+    """Returns the arguments before the one that the shell wants to complete. Bash passes them in its own variables."""
+    if "COMP_CWORD" in environment:
+        return environment.get("COMP_WORDS", "").split()[1 : int(environment["COMP_CWORD"])]
+    line = environment.get("_TYPER_COMPLETE_ARGS", "")
+    return line.split()[1 : None if line.endswith(" ") else -1]
 
 
 def _has_value(option: str) -> bool:

@@ -14,41 +14,54 @@ from oarlock.cli.command_base import Command, Group, OutputCommand, RootGroup, l
 from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE
 from oarlock.version import __version__
 
-# Under each heading of the help, maps a command or a group to a module, and to the name that it has in that module.
+# Under each heading of the help, maps a command or a group to a module, to the name that it has in that module, and to
+# the first line of its help. That line is repeated here, so that the commands can be listed without importing them.
 SECTIONS = {
     "Read and write keys": {
-        "get": ("kv.keys", "get"),
-        "put": ("kv.keys", "put"),
-        "delete": ("kv.keys", "delete"),
-        "list": ("kv.keys", "list_keys"),
-        "watch": ("kv.coordination", "watch"),
-        "txn": ("kv.coordination", "txn"),
+        "get": ("kv.keys", "get", "Print the value of a key."),
+        "put": ("kv.keys", "put", "Write a key and print its revision."),
+        "delete": ("kv.keys", "delete", "Delete a key, or all keys with a prefix."),
+        "list": ("kv.keys", "list_keys", "List keys and their values by prefix."),
+        "watch": ("kv.coordination", "watch", "Watch a key or a prefix, and print each change until interrupted."),
+        "txn": ("kv.coordination", "txn", "Run a transaction and print the response as JSON."),
     },
     "Coordinate programs": {
-        "lock": ("lock.command", "lock"),
-        "elect": ("lock.command", "elect"),
-        "lease": ("kv.coordination", "lease"),
+        "lock": ("lock.command", "lock", "Run a command while holding a lock, and exit with the command's status."),
+        "elect": (
+            "lock.command",
+            "elect",
+            "Run a command while leading an election, and exit with the command's status.",
+        ),
+        "lease": ("kv.coordination", "lease", "Manage leases. When a lease expires, its keys are deleted."),
     },
     "Undo and back up": {
-        "history": ("kv.history", "history"),
-        "diff": ("undo.command", "diff"),
-        "undo": ("undo.command", "undo"),
-        "snapshot": ("backup.snapshot", "app"),
-        "archive": ("backup.archive", "app"),
+        "history": ("kv.history", "history", "Show who changed a key or the keys with a prefix, and when."),
+        "diff": ("undo.command", "diff", "Show which keys differ from an earlier state."),
+        "undo": ("undo.command", "undo", "Return keys to an earlier state while the cluster runs."),
+        "snapshot": ("backup.snapshot", "app", "Save, inspect and export backups."),
+        "archive": ("backup.archive", "app", "Back up continuously, and restore to any time or revision."),
     },
     "Run a cluster": {
-        "dev": ("dev.command", "dev"),
-        "serve": ("serve.command", "serve"),
-        "cluster": ("cluster.command", "app"),
-        "member": ("cluster.member", "app"),
-        "machine": ("machine.command", "app"),
-        "health": ("health", "health"),
-        "top": ("top.command", "top"),
-        "usage": ("usage.command", "usage"),
+        "dev": ("dev.command", "dev", "Run a local development cluster and show its state until you press Ctrl-C."),
+        "serve": ("serve.command", "serve", "Run one member of a cluster."),
+        "cluster": (
+            "cluster.command",
+            "app",
+            "Create a cluster and its credentials, or recover from a loss of quorum.",
+        ),
+        "member": ("cluster.member", "app", "Show and change the members of a cluster."),
+        "machine": ("machine.command", "app", "Check and operate a custom state machine."),
+        "health": ("health", "health", "Check the cluster's health, and report it in the exit code."),
+        "top": (
+            "top.command",
+            "top",
+            "Show the cluster's health, members, load and recent events, updated live. Press q to quit.",
+        ),
+        "usage": ("usage.command", "usage", "Show which prefixes and keys fill the store, largest first."),
     },
     "Control access": {
-        "auth": ("cluster.auth", "auth"),
-        "token": ("cluster.auth", "token"),
+        "auth": ("cluster.auth", "auth", "Enable or disable client authentication."),
+        "token": ("cluster.auth", "token", "Manage client tokens and their permissions."),
     },
 }
 COMMANDS = {name: (heading, *place) for heading, section in SECTIONS.items() for name, place in section.items()}
@@ -83,6 +96,21 @@ def build_app(command_name: str = "") -> typer.Typer:
     Loading only one command saves time. For a typical command, importing all commands would take longer than the
     command's own work. For `--version`, no command is loaded.
     """
+    app = _empty_app()
+    for name in [command_name] if command_name in COMMANDS else [] if command_name == "--version" else COMMANDS:
+        _add_command(app, name)
+    return app
+
+
+def build_outline() -> typer.Typer:
+    """Returns an application whose commands cannot run, which is enough to list them and to complete their names."""
+    app = _empty_app()
+    for name, (heading, _, _, summary) in COMMANDS.items():
+        app.command(name, help=summary, rich_help_panel=heading)(lambda: None)
+    return app
+
+
+def _empty_app() -> typer.Typer:
     app = typer.Typer(
         name="oarlock",
         cls=_Root,
@@ -93,19 +121,21 @@ def build_app(command_name: str = "") -> typer.Typer:
         context_settings={"help_option_names": ["-h", "--help"]},
     )
     app.callback()(_root)
-    for name in [command_name] if command_name in COMMANDS else [] if command_name == "--version" else COMMANDS:
-        heading, module, attribute = COMMANDS[name]
-        target = getattr(import_module(f"oarlock.cli.{module}"), attribute)
-        if isinstance(target, typer.Typer):
-            app.add_typer(target, name=name, cls=Group, rich_help_panel=heading)
-        elif module == "lock.command":
-            from oarlock.cli.lock.command import WrapperCommand
-
-            app.command(name, cls=WrapperCommand, rich_help_panel=heading)(target)
-        else:
-            kind = Command if name in ("serve", "dev") else OutputCommand
-            app.command(name, cls=kind, rich_help_panel=heading)(target)
     return app
+
+
+def _add_command(app: typer.Typer, name: str) -> None:
+    heading, module, attribute, _ = COMMANDS[name]
+    target = getattr(import_module(f"oarlock.cli.{module}"), attribute)
+    if isinstance(target, typer.Typer):
+        app.add_typer(target, name=name, cls=Group, rich_help_panel=heading)
+    elif module == "lock.command":
+        from oarlock.cli.lock.command import WrapperCommand
+
+        app.command(name, cls=WrapperCommand, rich_help_panel=heading)(target)
+    else:
+        kind = Command if name in ("serve", "dev") else OutputCommand
+        app.command(name, cls=kind, rich_help_panel=heading)(target)
 
 
 def _version(requested: bool) -> None:
