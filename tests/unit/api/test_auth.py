@@ -78,6 +78,8 @@ CALLS = [
     Call("GET", "/v1/browse?prefix=a/", READS),
     Call("GET", "/v1/browse?prefix=a&start=a/", ROOT),
     Call("GET", "/v1/history?key=a/x", READS),
+    Call("GET", "/v1/history?prefix=a/", READS),
+    Call("GET", "/v1/history?prefix=a", ROOT),
     Call("GET", "/v1/deleted?prefix=a/", READS),
     Call("GET", "/v1/deleted?prefix=a", ROOT),
     Call("GET", "/v1/revisions", ANY),

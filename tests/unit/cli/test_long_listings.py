@@ -1,4 +1,4 @@
-"""`oarlock list` and `oarlock history --prefix` read any number of keys in constant memory."""
+"""`oarlock list` reads any number of keys in constant memory."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ import pytest
 from tests.unit.cli.support import mocked
 
 from oarlock.base.http_clients import HttpClient
-from oarlock.cli.kv import history, keys, read_ahead
+from oarlock.cli.kv import keys, read_ahead
 from oarlock.cli.output import CommandError, Output
 
 PAGES = 60
@@ -29,7 +29,6 @@ HEADERS = {"oarlock-member": "m1"}
 def small_buffers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     monkeypatch.setattr(read_ahead, "MEMORY_BYTES", 100_000)
-    monkeypatch.setattr(history, "SORT_KIB", 64)
 
 
 @contextmanager
@@ -100,16 +99,3 @@ def test_a_listing_fails_if_its_file_cannot_be_read(tmp_path: Path, monkeypatch:
     monkeypatch.setattr(tempfile, "TemporaryFile", lambda **_: (tmp_path / "write-only").open("wb", buffering=0))
     with pytest.raises(CommandError, match="the listing is incomplete"):
         list(read_ahead.read_ahead(pages(9)))
-
-
-def test_the_history_of_a_prefix_sorts_its_keys_without_keeping_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    def respond(request: httpx.Request) -> httpx.Response:
-        changes = [{"mod_revision": int(request.url.params.get("key", 0)) % 1000}]
-        body = {"changes": changes, "more": False, "compact_revision": 0, "revision": 999, "recording": True}
-        return httpx.Response(200, headers=HEADERS, json=body)
-
-    last_changes = ((number % 1000, b"%0100d" % number) for number in reversed(range(20_000)))
-    monkeypatch.setattr(history.LiveStore, "last_changes", lambda *_: last_changes)
-    with needing_less_than(1 << 20):
-        found = history._read_prefix_history(mocked(["http://a"], respond), b"", None, 3)
-    assert ([int(change["key"]) for change in found.changes], found.more) == ([999, 1999, 2999], True)

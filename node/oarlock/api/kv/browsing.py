@@ -9,11 +9,12 @@ from typing import Final, Literal
 from msgspec import UNSET, Struct, UnsetType
 
 from oarlock.api.http.asgi import disconnect_of
+from oarlock.api.http.errors import bad_request
 from oarlock.api.http.fast_path import Response
 from oarlock.api.http.json_values import OptionalText, text_fields
 from oarlock.api.http.request_values import MAX_REVISION, checked_key, number
 from oarlock.api.http.responses import json_response
-from oarlock.api.kv.parameters import checked_prefix
+from oarlock.api.kv.parameters import checked_prefix, start_position
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import LIMIT, page_limit
@@ -58,9 +59,11 @@ class HistoryChange(Struct, kw_only=True):
     `time_ms` is the leader's Unix time in milliseconds. `caller_type` is `token`, `anonymous` (authentication was
     disabled), `lease_expiry`, or `cluster` (any other action of a member). Both are absent if they were not recorded.
     `caller` is the token's name. It is absent if the name is not the reader's own, unless the reader is an
-    administrator.
+    administrator. Only the history of a prefix has `key` or `key_b64`.
     """
 
+    key: OptionalText = UNSET
+    key_b64: OptionalText = UNSET
     type: Literal["put", "delete"]
     create_revision: int | UnsetType = UNSET
     mod_revision: int
@@ -75,13 +78,15 @@ class HistoryChange(Struct, kw_only=True):
 
 
 class HistoryResponse(Struct):
-    """One page of a key's changes, newest first. `recording` is true if new changes get a time and a caller."""
+    """One page of changes, newest first. `recording` is true if new changes get a time and a caller. The history of a
+    prefix has `next_start` if `more` is true."""
 
     changes: list[HistoryChange]
     more: bool
     compact_revision: int
     revision: int
     recording: bool
+    next_start: OptionalText = UNSET
 
 
 class LockHolder(Struct):
@@ -130,13 +135,22 @@ class BrowsingRoutes:
         return _page_response(body, level.next_start)
 
     async def list_changes(self, request: Request) -> Response:
-        key = checked_key(request.query.get("key", b""), self._app.limits)
-        before = number(request.query, "before", 1, MAX_REVISION)
-        history = await self._browsing.history(request.headers.context, key, before, page_limit(request.query))
-        changes = [_change_json(change) for change in history.changes]
-        return json_response(
-            HistoryResponse(changes, history.more, history.compact_revision, self._app.node.revision, history.recording)
+        context, query, limits = request.headers.context, request.query, self._app.limits
+        before, start, limit = number(query, "before", 1, MAX_REVISION), start_position(query), page_limit(query)
+        if "prefix" in query and "key" not in query:
+            prefix, below = checked_prefix(query["prefix"], limits), start or (None if before is None else (before, 0))
+            history = await self._browsing.prefix_history(context, prefix, below, limit, disconnect_of(request.receive))
+        elif "prefix" in query or start:
+            raise bad_request("the query parameter 'key' excludes 'prefix' and 'start', and 'start' needs 'prefix'")
+        else:
+            history = await self._browsing.history(context, checked_key(query.get("key", b""), limits), before, limit)
+        changes = [_change_json(change, with_key="prefix" in query) for change in history.changes]
+        body = HistoryResponse(
+            changes, history.more, history.compact_revision, self._app.node.revision, history.recording
         )
+        if history.last is not None:
+            body.next_start = ".".join(map(str, history.last))
+        return json_response(body)
 
     async def list_locks(self, request: Request) -> Response:
         locks, next_start = await self._browsing.locks(request.headers.context, *self._page_request(request.query))
@@ -165,9 +179,11 @@ def _entry_json(entry: KeySummary | Group) -> BrowseEntry:
     return body
 
 
-def _change_json(change: RecordedChange) -> HistoryChange:
+def _change_json(change: RecordedChange, *, with_key: bool) -> HistoryChange:
     summary, record = change
     body = HistoryChange(type="put" if summary.version else "delete", mod_revision=summary.mod_revision)
+    if with_key:
+        body.key, body.key_b64 = text_fields(summary.key)
     if summary.version:
         _add_version(body, summary)
     if record is not None:
@@ -234,11 +250,13 @@ ROUTES: Final = (
         "/v1/history",
         BrowsingRoutes.list_changes,
         tag="Keys",
-        summary="Get the history of a key",
-        description="Returns a key's writes and deletions, newest first, each with its time and its caller. Compacted"
+        summary="Get the history of a key or a prefix",
+        description="Returns the writes and deletions, newest first, each with its time and its caller. Compacted"
         " changes are not included.",
         parameters=(
-            query_parameter("key", {"type": "string", "minLength": 1}, "The key.", required=True),
+            query_parameter("key", {"type": "string", "minLength": 1}, "The key. Give either this or `prefix`."),
+            query_parameter("prefix", {"type": "string"}, "List the changes of all keys with this prefix."),
+            query_parameter("start", {"type": "string"}, "With `prefix`, the previous page's `next_start`."),
             query_parameter("before", {"type": "integer", "minimum": 1}, "List only the changes before this revision."),
             LIMIT,
         ),

@@ -5,6 +5,7 @@ The functions are pure, and raise ApiError with status 400 for invalid input.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -13,6 +14,7 @@ from oarlock.api.http.request_values import decimal, parse_etag
 from oarlock.api.limits import Limits
 from oarlock.kv.commands import Compare, Operator, Target
 from oarlock.kv.leases.leases import MAX_LEASE_ID
+from oarlock.kv.reads.history_search import Position
 from oarlock.service.types import UNCONDITIONAL, Conditions, LeaseOption
 
 MAX_TTL_SECONDS: Final = 366 * 24 * 3600
@@ -89,3 +91,12 @@ def checked_prefix(prefix: bytes, limits: Limits) -> bytes:
     if len(prefix) > limits.max_key_bytes:
         raise too_large(f"a prefix can have at most {limits.max_key_bytes} bytes")
     return prefix
+
+
+def start_position(query: Mapping[str, bytes]) -> Position | None:
+    """Returns the revision and the sub-revision in the parameter `start` of a search through the history."""
+    if "start" not in query:
+        return None
+    if not (match := re.fullmatch(rb"(\d{1,19})(?:\.(\d{1,9}))?", query["start"])):
+        raise bad_request("the query parameter 'start' must be a revision, or the previous page's next_start")
+    return int(match[1]), int(match[2] or 0)

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import re
 from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from oarlock.api.http.errors import bad_request, too_large
+from oarlock.api.http.errors import too_large
 from oarlock.api.http.fast_path import Response
 from oarlock.api.http.json_body import MAX_PARTS, decode_in_steps
 from oarlock.api.http.json_values import OptionalText, text_fields
 from oarlock.api.http.request_values import MAX_REVISION, checked_key, decode_base64, number
 from oarlock.api.http.responses import json_response
 from oarlock.api.kv.browsing import preview_fields
-from oarlock.api.kv.parameters import checked_prefix
+from oarlock.api.kv.parameters import checked_prefix, start_position
 from oarlock.api.limits import Limits
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
@@ -22,13 +21,12 @@ from oarlock.api.routing.parameters import FENCE, IDEMPOTENCY, LIMIT, page_limit
 from oarlock.api.routing.route import Route, Success, json_of, query_parameter
 from oarlock.cluster.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.kv.commands import Revert, RevertKey
-from oarlock.kv.reads.history_search import Deletion, Position
+from oarlock.kv.reads.history_search import Deletion
 from oarlock.service.kv.browsing import CallerType
 from oarlock.service.long_operations import Steps, run_steps
 from oarlock.service.store import Store
 
 _JSON_OVERHEAD_BYTES: Final = 4096  # This leaves room for the longest key next to the largest value.
-_POSITION: Final = re.compile(rb"(\d{1,19})(?:\.(\d{1,9}))?")
 
 Revision = Annotated[int, Meta(ge=0, le=MAX_REVISION)]
 
@@ -112,7 +110,7 @@ class UndoRoutes:
         query = request.query
         prefix = checked_prefix(query.get("prefix", b""), self._app.limits)
         since = number(query, "since", 0, MAX_REVISION)
-        start = _parse_position(query["start"]) if "start" in query else None
+        start = start_position(query)
         page, revision = await self._undo.deletions(request.headers.context, prefix, since, start, page_limit(query))
         body = DeletedResponse(list(map(_deletion_json, page.entries)), page.examined, page.compact_revision, revision)
         if page.next_start is not None:
@@ -126,12 +124,6 @@ class UndoRoutes:
         revert = await run_steps(self._app.node.scheduler, context.usage, _parse_revert(data, limits))
         result = await self._undo.revert(context, revert)
         return json_response(RevertResponse(list(result.conflicts), result.revision), result.revision)
-
-
-def _parse_position(text: bytes) -> Position:
-    if not (match := _POSITION.fullmatch(text)):
-        raise bad_request("the query parameter 'start' must be a revision, or the previous page's next_start")
-    return int(match[1]), int(match[2] or 0)
 
 
 def _parse_revert(data: bytes, limits: Limits) -> Steps[Revert]:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import base64
-import sqlite3
-from collections.abc import Iterable, Iterator, Mapping
-from contextlib import closing
+from collections.abc import Iterator, Mapping
 from typing import Annotated, Any
 from urllib.parse import quote, urlencode
 
@@ -18,18 +16,17 @@ from oarlock.cli.connections import connect
 from oarlock.cli.kv.keys import KeyArgument, key_bytes
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_note, print_result
-from oarlock.cli.safe_text import caller_text, json_field, json_text, table, text_field
-from oarlock.cli.undo.live_store import LiveStore, bytes_in
+from oarlock.cli.safe_text import caller_text, json_text, table, text_field
+from oarlock.cli.undo.live_store import bytes_in
 from oarlock.client.diagnostics import call_error
 
 PAGE_CHANGES = 100  # A member returns at most this many changes in one response.
-SORT_KIB = 16 << 10
 
 _COLUMNS = ("REVISION", "TIME", "CALLER", "CHANGE", "BYTES", "VALUE")
 _UNKNOWN = "(unknown)"
 
 
-class _History(msgspec.Struct):
+class _History(msgspec.Struct, omit_defaults=True):
     """One or more pages of `GET /v1/history`."""
 
     changes: list[dict[str, Any]]
@@ -37,6 +34,7 @@ class _History(msgspec.Struct):
     compact_revision: int
     revision: int
     recording: bool
+    next_start: str = ""
 
 
 def history(
@@ -67,7 +65,8 @@ def history(
     """
     if not (data := key_bytes(key)) and not prefix:
         raise CommandError("the key is empty", USAGE)
-    found = (_read_prefix_history if prefix else _read_history)(connect(endpoint, client_token), data, before, limit)
+    subject = "prefix" if prefix else "key"
+    found = _read_history(connect(endpoint, client_token), subject, data, before, limit)
     if output is Output.JSON:
         print_result(json_text(msgspec.json.encode(found)))
         return
@@ -77,47 +76,19 @@ def history(
             keys = ["KEY", *(text_field(bytes_in(change, "key")) for change in found.changes)]
             rows = [(*row[:4], key, *row[4:]) for row, key in zip(rows, keys, strict=True)]
         print_result(table(rows))
-    for note in _notes(found, before, "prefix" if prefix else "key"):
+    for note in _notes(found, before, subject):
         print_note(note)
 
 
-def _read_prefix_history(client: CommandClient, prefix: bytes, before: int | None, limit: int) -> _History:
-    """Merges the histories of the keys, beginning with the key that changed last. Raises CallError."""
-    store = LiveStore(client, [prefix])
-    revision = store.revision()
-    found = _History([], False, store.compact_revision(), revision, recording=True)
-    for last_revision, key in _newest_first(store.last_changes(revision)):
-        if found.more and found.changes[-1]["mod_revision"] >= last_revision:
-            break
-        page = _read_history(client, key, before, limit)
-        changes = [*found.changes, *(change | json_field("key", key) for change in page.changes)]
-        changes.sort(key=lambda change: -change["mod_revision"])
-        more = found.more or page.more or len(changes) > limit
-        found = msgspec.structs.replace(found, changes=changes[:limit], more=more, recording=page.recording)
-    return found
-
-
-def _newest_first(last_changes: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, bytes]]:
-    """Sorts pairs of a revision and a key. SQLite moves them to a private temporary file if they exceed its cache."""
-    try:
-        with closing(sqlite3.connect("")) as database:
-            database.execute(f"PRAGMA cache_size = -{SORT_KIB}")
-            database.execute("CREATE TABLE changes (revision INTEGER, key BLOB)")
-            database.executemany("INSERT INTO changes VALUES (?, ?)", last_changes)
-            yield from database.execute("SELECT revision, key FROM changes ORDER BY revision DESC, key")
-    except sqlite3.Error as error:
-        message = f"the keys cannot be sorted: {error}. Set TMPDIR to a writable directory with enough free space"
-        raise CommandError(message, reason="file_error") from None
-
-
-def _read_history(client: CommandClient, key: bytes, before: int | None, limit: int) -> _History:
-    """Returns up to `limit` changes, with the other fields of the last page. Raises CallError."""
+def _read_history(client: CommandClient, subject: str, name: bytes, before: int | None, limit: int) -> _History:
+    """Returns up to `limit` changes of a key or a prefix, with the other fields of the last page. Raises CallError."""
     changes: list[dict[str, Any]] = []
+    position: dict[str, object] = {} if before is None else {"before": before}
     while True:
-        parameters: dict[str, str | bytes] = {"key": key, "limit": str(min(limit - len(changes), PAGE_CHANGES))}
-        if before is not None:
-            parameters["before"] = str(before)
+        parameters = {subject: name, "limit": min(limit - len(changes), PAGE_CHANGES), **position}
         response = client.read("/v1/history?" + urlencode(parameters, quote_via=quote))
+        if response.status_code == 400 and subject == "prefix" and "'prefix'" in response.text:
+            raise CommandError("the history of a prefix needs members of 0.8 or later: finish the upgrade first")
         if response.status_code != 200:
             raise call_error(response, write=False)
         try:
@@ -126,8 +97,8 @@ def _read_history(client: CommandClient, key: bytes, before: int | None, limit: 
             raise CommandError("the response was truncated: run the command again", reason="no_answer") from None
         changes += page.changes
         if not page.more or len(changes) >= limit:
-            return msgspec.structs.replace(page, changes=changes)
-        before = changes[-1]["mod_revision"]
+            return msgspec.structs.replace(page, changes=changes, next_start="")
+        position = {"start": page.next_start} if page.next_start else {"before": changes[-1]["mod_revision"]}
 
 
 def _row(change: Mapping[str, Any]) -> tuple[object, ...]:

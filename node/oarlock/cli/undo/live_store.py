@@ -1,4 +1,4 @@
-"""Sends the requests of a diff, an undo or a prefix's history to the cluster. Every method can raise CallError."""
+"""Sends the requests of a diff or an undo to the cluster. Every method can raise CallError."""
 
 from __future__ import annotations
 
@@ -40,14 +40,11 @@ class LiveStore:
 
     def versions(self, revision: int) -> Iterator[Version]:
         """Yields the keys at a revision, in order. The store is empty at revision 0."""
-        return map(_version, self._items(revision))
-
-    def _items(self, revision: int, **query: str) -> Iterator[Any]:
         for prefix in self.prefixes if revision else ():
-            path = "/v1/kv?" + urlencode({"prefix": prefix, "revision": revision, **query})
+            path = "/v1/kv?" + urlencode({"prefix": prefix, "revision": revision})
             while path:
                 page = self._get(path)
-                yield from page["items"]
+                yield from map(_version, page["items"])
                 path = page.get("next", "")
 
     def is_undone(self, difference: Difference) -> bool:
@@ -74,21 +71,12 @@ class LiveStore:
 
         If `since` is None, the search covers the retained history.
         """
-        return (key for _, key in self._deletions(since, until))
-
-    def last_changes(self, revision: int) -> Iterator[tuple[int, bytes]]:
-        """Yields (revision of the last change, key) for each key that exists or has a retained deletion."""
-        for item in self._items(revision, keys_only="true"):
-            yield item["mod_revision"], bytes_in(item, "key")
-        yield from self._deletions(None, revision)
-
-    def _deletions(self, since: int | None, until: int) -> Iterator[tuple[int, bytes]]:
         bound = {} if since is None else {"since": since}
         for prefix in self.prefixes:
             start = str(until)
             while start:
                 page = self._get("/v1/deleted", prefix=prefix, start=start, **bound)
-                yield from ((entry["delete_revision"], bytes_in(entry, "key")) for entry in page["entries"])
+                yield from (bytes_in(entry, "key") for entry in page["entries"])
                 start = page.get("next_start", "")
 
     def revert(self, batch: Sequence[Difference], since: int) -> list[Difference]:

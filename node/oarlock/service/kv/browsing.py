@@ -1,4 +1,4 @@
-"""Provides summaries for browsing the store: one level of the key hierarchy, the history of a key, and the held locks.
+"""Provides summaries for browsing the store: one level of the key hierarchy, the history of keys, and the held locks.
 
 A summary shows only what the caller could also read key by key. A read does only a limited amount of work in each event
 loop iteration, as safety rule 25 (short read transactions) requires.
@@ -8,16 +8,20 @@ from __future__ import annotations
 
 from contextlib import AbstractContextManager
 from copy import copy
+from itertools import cycle
 from typing import Final, NamedTuple
 
 from oarlock.cluster.versions import CHANGE_RECORDS_SINCE
+from oarlock.kv.encoding import pack_revision, unpack_revision
 from oarlock.kv.metadata import read_metadata
-from oarlock.kv.reads import browsing
+from oarlock.kv.reads import browsing, prefix_history
 from oarlock.kv.reads.browsing import Group, KeySummary, Level, LockSummary, PreviewReader, RecordedChange
+from oarlock.kv.reads.history_search import Position
 from oarlock.kv.reads.query import PAGE_STEPS
 from oarlock.machine import Trees
 from oarlock.machine.auth.tokens import Token
 from oarlock.machine.change_records import CallerType, ChangeRecord
+from oarlock.service.auth import check_still_valid
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.long_operations import LongOperation, WaitForDisconnect, share_loop
@@ -33,6 +37,7 @@ class KeyHistory(NamedTuple):
     more: bool
     compact_revision: int
     recording: bool  # whether the cluster records the time and the caller of new changes
+    last: Position | None = None  # For a prefix with `more` changes, the next page has those before this position.
 
 
 class Browsing:
@@ -71,11 +76,37 @@ class Browsing:
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
         await share_loop(self._node.scheduler, context.usage)
         changes = await self._node.cold_reads.run(browsing.list_versions, self._reader, key, before, limit + 1)
+        return self._history(context, changes[:limit], more=len(changes) > limit)
+
+    async def prefix_history(
+        self, context: RequestContext, prefix: bytes, below: Position | None, limit: int, disconnect: WaitForDisconnect
+    ) -> KeyHistory:
+        """Returns the newest changes of the keys with `prefix` before the position `below`."""
+        context.usage.key = prefix
+        context.caller.check_read_prefix(prefix)
+        await self._consensus.wait_until_fresh(context, LINEARIZABLE)
+        end = self._node.revision + 1, 0
+        query = prefix_history.Query(prefix, pack_revision(*min(below or end, end)), limit + 1)
+        searches = dict.fromkeys(
+            (prefix_history.search_by_revision, prefix_history.search_by_key), prefix_history.Search()
+        )
+        with LongOperation(self._node.scheduler, context.usage, disconnect) as operation:
+            for step in cycle(searches):
+                await operation.share_loop()
+                search = searches[step] = await self._node.cold_reads.run(step, self._reader, query, searches[step])
+                if search.is_done:
+                    break
+        found, more = search.found[:limit], len(search.found) > limit
+        changes = await self._node.cold_reads.run(prefix_history.describe, self._reader, found)
+        return self._history(context, changes, more=more)._replace(last=unpack_revision(found[-1][0]) if more else None)
+
+    def _history(self, context: RequestContext, changes: list[RecordedChange], *, more: bool) -> KeyHistory:
+        check_still_valid(self._node, context.caller)
         token = self._node.auth.state.numbers.get(context.caller.number)
-        visible = [change._replace(record=as_seen_by(token, change.record)) for change in changes[:limit]]
+        visible = [change._replace(record=as_seen_by(token, change.record)) for change in changes]
         recording = self._node.environment.cluster_version >= CHANGE_RECORDS_SINCE
         with self._reader() as trees:
-            return KeyHistory(visible, len(changes) > limit, read_metadata(trees).floor, recording)
+            return KeyHistory(visible, more, read_metadata(trees).floor, recording)
 
     async def locks(
         self, context: RequestContext, prefix: bytes, start: bytes, limit: int

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import itertools
 import random
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -14,6 +15,7 @@ import pytest
 import pytest_asyncio
 from tests.support.in_process_member import RunningMember, running_member
 
+from oarlock.kv.reads import prefix_history
 from oarlock.kv.reads.browsing import MAX_COUNTED_WAITERS, MAX_DELETED_IN_GROUP, PREVIEW_BYTES, READ_BYTES
 from oarlock.kv.reads.query import PAGE_STEPS
 
@@ -152,6 +154,35 @@ async def test_history_has_deletions_and_ends_at_the_compaction_revision(member:
     assert await changes() == ["3"]
 
 
+@pytest.mark.parametrize("search", ["search_by_revision", "search_by_key", "both"])
+async def test_history_of_a_prefix_merges_the_histories_of_its_keys(tmp_path: Path, monkeypatch, search: str) -> None:
+    monkeypatch.setattr(prefix_history, "SEARCH_STEPS", 3)
+    for other in {"search_by_revision", "search_by_key"} - {search} if search != "both" else ():
+        monkeypatch.setattr(prefix_history, other, lambda trees, query, state: state)
+    rng, keys = random.Random(1), [b"a", b"a/", b"a/1", b"a/12345678", b"a/\xff", b"a0", b"b", b"\xff\xff"]
+    async with running_member(tmp_path / "data") as member:
+        for step in range(60):
+            chosen = [base64.b64encode(key).decode() for key in rng.sample(keys, rng.choice((1, 1, 3)))]
+            then = [{"put_b64": key, "value": "v"} if rng.random() < 0.7 else {"delete_b64": key} for key in chosen]
+            revision = (await member.client.post("/v1/txn", json={"then": then})).json()["revision"]
+            if step == 40:
+                (await member.client.post("/v1/compact", json={"revision": revision - 5})).raise_for_status()
+        for prefix, before in itertools.product((b"", b"a/", b"a/1", b"c", b"\xff"), (10**6, revision - 9, 30, 1)):
+            expected = [
+                (change["mod_revision"], key, change["type"])
+                for key in keys
+                if key.startswith(prefix)
+                for change in (await read(member, "history", key=key, before=before))["changes"]
+            ]
+            found, position = [], {"before": before}
+            while position:
+                page = await read(member, "history", prefix=prefix, limit=4, **position)
+                found += [(one["mod_revision"], bytes_of(one, "key"), one["type"]) for one in page["changes"]]
+                position = page["more"] and {"start": page["next_start"]}
+            assert sorted(found) == sorted(expected), (prefix, before)
+            assert [one[0] for one in found] == sorted((one[0] for one in found), reverse=True)
+
+
 async def test_locks_are_listed_with_their_holder_and_queue_length(member: RunningMember) -> None:
     first = await enqueue(member, "l/busy", "first")
     for _ in range(MAX_COUNTED_WAITERS):
@@ -207,6 +238,10 @@ async def test_list_of_locks_has_exactly_the_locks_that_the_token_may_read(tmp_p
         ("browse?start=" + "x" * 1536, 200),
         ("locks?prefix=" + "%FF" * 1536, 200),
         ("history", 400),
+        ("history?prefix=", 200),
+        ("history?prefix=a&key=a", 400),
+        ("history?key=a&start=5", 400),
+        ("history?prefix=a&start=x", 400),
         ("history?key=a&before=0", 400),
         ("history?key=" + "x" * 1536, 200),
     ],
