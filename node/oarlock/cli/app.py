@@ -20,10 +20,13 @@ SECTIONS = {
     "Read and write keys": {
         "get": ("kv.keys", "get", "Print the value of a key."),
         "put": ("kv.keys", "put", "Write a key and print its revision."),
+        "increment": ("kv.keys", "increment", "Add to an integer atomically, and print the new value."),
         "delete": ("kv.keys", "delete", "Delete a key, or all keys with a prefix."),
         "list": ("kv.keys", "list_keys", "List keys and their values by prefix."),
         "watch": ("kv.coordination", "watch", "Watch a key or a prefix, and print each change until interrupted."),
         "txn": ("kv.coordination", "txn", "Run a transaction and print the response as JSON."),
+        "export": ("transfer.export_keys", "export_keys", "Write the keys with a prefix as JSON lines, for `oarlock import`."),
+        "import": ("transfer.import_keys", "import_keys", "Write the keys from `oarlock export` into the cluster."),
     },
     "Coordinate programs": {
         "lock": ("lock.command", "lock", "Run a command while holding a lock, and exit with the command's status."),

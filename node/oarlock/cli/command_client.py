@@ -15,12 +15,16 @@ docs/use/command-line.md):
 
 from __future__ import annotations
 
+from oarlock.client.calls import JSON
+from oarlock.client.responses import check_response
+from oarlock.client.retries import WriteIdentity
 import time
 from collections.abc import Generator, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
 import httpx
+import msgspec
 
 from oarlock.client import diagnostics
 from oarlock.client.diagnostics import CONNECT_SECONDS, GATEWAY
@@ -77,6 +81,12 @@ class CommandClient(Client):
 
     def transact(self, body: bytes) -> dict[str, Any]:
         return self.run(self._calls.transact(body))
+
+    def write_batch(self, writes: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        """Returns the result of each write. Bytes are sent as base64."""
+        steps = self._calls.send("POST", "/v1/batch", msgspec.json.encode({"writes": writes}), JSON, write=WriteIdentity())
+        results: list[dict[str, Any]] = msgspec.json.decode(check_response(self.run(steps)).content)["results"]
+        return results
 
     def grant_lease(self, ttl: float) -> str:
         return self.run(self._calls.grant(ttl))

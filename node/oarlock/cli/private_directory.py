@@ -17,7 +17,7 @@ def private_directory(command: str) -> Path:
         directory.mkdir(mode=0o700, exist_ok=True)
         status = directory.lstat()
     except OSError as error:
-        message = f"the plan cannot be saved: {error}. Set TMPDIR to a writable directory"
+        message = f"the progress cannot be saved: {error}. Set TMPDIR to a writable directory"
         raise CommandError(message, reason="file_error") from None
     if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.geteuid() or status.st_mode & 0o077:
         message = f"{directory} is not a private directory of this user: remove it, or set TMPDIR"

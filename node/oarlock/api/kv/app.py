@@ -16,7 +16,8 @@ from oarlock.api.http.errors import ApiError, bad_request
 from oarlock.api.http.fast_path import FastRequest, PreparedCall, has_no_body, is_small
 from oarlock.api.http.request_headers import RequestHeaders
 from oarlock.api.http.request_values import decode_base64, parse_query, unescape
-from oarlock.api.kv import browsing, elections, keys, leases, listing, locks, txn, undo, usage, watch
+from oarlock.api.http.strict_writes import check_no_body, check_write_headers
+from oarlock.api.kv import batches, browsing, elections, keys, leases, listing, locks, txn, undo, usage, watch
 from oarlock.api.kv.keys import PREFIX
 from oarlock.api.limits import Limits
 from oarlock.api.load import routes as load
@@ -28,7 +29,21 @@ from oarlock.service.store import Store
 
 ROUTES: Final[tuple[Route, ...]] = tuple(
     route
-    for module in (keys, listing, browsing, usage, txn, undo, watch, leases, locks, elections, permissions, load)
+    for module in (
+        keys,
+        listing,
+        browsing,
+        usage,
+        txn,
+        batches,
+        undo,
+        watch,
+        leases,
+        locks,
+        elections,
+        permissions,
+        load,
+    )
     for route in module.ROUTES
 )
 RESOURCES: Final = frozenset(route.path.split("/")[2].encode() for route in ROUTES)
@@ -59,6 +74,7 @@ class KvApp(RawApp):
             *bind_routes(browsing.ROUTES, browsing.BrowsingRoutes(self, store)),
             *bind_routes(usage.ROUTES, usage.UsageRoutes(self, store)),
             *bind_routes(txn.ROUTES, txn.TxnRoutes(self, store)),
+            *bind_routes(batches.ROUTES, batches.BatchRoutes(self, store)),
             *bind_routes(undo.ROUTES, undo.UndoRoutes(self, store)),
             *bind_routes(watch.ROUTES, watch.WatchRoutes(self, store)),
             *bind_routes(leases.ROUTES, self._leases),
@@ -107,19 +123,24 @@ class KvApp(RawApp):
         if path[:_PREFIX_BYTES] == PREFIX:
             if method == "GET":
                 return not scope["query_string"] and path != PREFIX and has_no_body(scope)
-            return method == "PUT" and is_small(scope)
+            return method == "PUT" and is_small(scope) and not keys.may_release_its_lock(scope)
         is_keepalive = method == "POST" and path.startswith(_LEASES) and path.endswith(_KEEPALIVE)
-        return is_keepalive and path[_LEASE_ID].isalnum() and is_small(scope)
+        return is_keepalive and path[_LEASE_ID].isalnum() and not scope["query_string"] and is_small(scope)
 
     def prepare_fast(self, scope: Scope, headers: RequestHeaders, body: bytes, request: FastRequest) -> PreparedCall:
         method = scope["method"]
         if method == "PUT":
             request.route = keys.PUT_KEY.label
+            if not headers.unconditional:
+                check_write_headers(headers, keys.PUT_KEY.header_names)
             return self._keys.prepare_put(scope, headers, body)
         if method == "GET":
             request.route, request.writes = keys.GET_KEY.label, False
             return self._keys.prepare_get(scope, headers)
         request.route = leases.KEEP_ALIVE.label
+        if body or not headers.unconditional:
+            check_write_headers(headers, leases.KEEP_ALIVE.header_names)
+            check_no_body(body)
         return self._leases.prepare_keepalive(scope["raw_path"][_LEASE_ID], headers)
 
 

@@ -1,0 +1,1 @@
+"""Implements `oarlock export` and `oarlock import`, which copy keys through a file of JSON lines."""
