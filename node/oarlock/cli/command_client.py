@@ -22,10 +22,11 @@ from typing import Any
 
 import httpx
 
+from oarlock.base.http_clients import HttpClient
 from oarlock.client import diagnostics
 from oarlock.client.diagnostics import CONNECT_SECONDS, GATEWAY
 from oarlock.client.endpoints import Endpoints
-from oarlock.client.retries import MAX_KEYS, PROMPT_SECONDS, KeyClock, is_undecided
+from oarlock.client.retries import HEADERS, MAX_KEYS, PROMPT_SECONDS, KeyClock, is_undecided
 from oarlock.client.sync import Client
 from oarlock.errors import CallError, WrongEndpoint
 
@@ -130,18 +131,18 @@ class CommandClient(Client):
 
     @contextmanager
     def connection(self, silence_seconds: float = SILENCE_SECONDS) -> Iterator[httpx.Client]:
-        """Yields an httpx client from the pool, and puts it back after the block.
-
-        The httpx client uses this client's token and CA.
-        """
-        http = self._pools.borrow()
-        http.timeout = httpx.Timeout(silence_seconds, connect=CONNECT_SECONDS)
-        http.auth = _RetryWithNewCredentials(self._calls.endpoints)
+        """Yields an httpx client that uses a connection from the pool, and this client's token and CA."""
+        transport = self._pools.borrow()
         try:
-            yield http
+            yield HttpClient(
+                transport=transport,
+                headers=HEADERS,
+                timeout=httpx.Timeout(silence_seconds, connect=CONNECT_SECONDS),
+                auth=_RetryWithNewCredentials(self._calls.endpoints),
+                trust_env=False,
+            )
         finally:
-            http.auth = httpx.Auth()
-            for unused in self._pools.give_back(http):
+            for unused in self._pools.give_back(transport):
                 unused.close()
 
     def ordered_urls(self) -> list[str]:

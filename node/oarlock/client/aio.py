@@ -20,7 +20,7 @@ from oarlock.client.cancellation import Cancellation, check_type
 from oarlock.client.credentials import Credentials
 from oarlock.client.lease_lifecycle import INTERRUPTED_SECONDS
 from oarlock.client.live_queries import LiveQueryState
-from oarlock.client.pools import HEADERS, Pools, QuietAsyncClient, inherited
+from oarlock.client.pools import Pools, inherited
 from oarlock.client.responses import Change, Item, Listing
 from oarlock.client.retries import Steps
 from oarlock.client.transports import AsyncTransport
@@ -82,9 +82,7 @@ class AsyncClient:
         """Creates a client. No connection is opened before the first call."""
         self._credentials = source = Credentials(endpoints, credentials, token, ca_file, cert_file, key_file)
         self._calls = Calls(source.urls, timeout)
-        self._pools = Pools[httpx.AsyncClient](
-            lambda: QuietAsyncClient(headers=HEADERS, transport=AsyncTransport(source), trust_env=False)
-        )
+        self._pools = Pools[httpx.AsyncBaseTransport](lambda: AsyncTransport(source))
         self._background: set[asyncio.Task[Any]] = set()  # releases and abandoned attempts, for which `close` waits
         self._queues: dict[asyncio.AbstractEventLoop, CallQueue] = {}  # only for loops with running calls
 
@@ -108,8 +106,8 @@ class AsyncClient:
             if tasks := [task for task in self._background.copy() if task.get_loop() is loop]:
                 await asyncio.wait(tasks, timeout=INTERRUPTED_SECONDS)
         finally:
-            for http in self._pools.take_expired(loop):
-                await http.aclose()
+            for transport in self._pools.take_expired(loop):
+                await transport.aclose()
 
     # -- keys -------------------------------------------------------------------------------------------------------
 
@@ -249,10 +247,11 @@ class AsyncClient:
                 watch.ended(None)
 
     async def _stream(self, watch: StreamState[T]) -> AsyncGenerator[T, None]:
-        pid, http, request = os.getpid(), self._pools.create(), watch.request()
+        pid, transport, step = os.getpid(), self._pools.create(), watch.request()
         response = pieces = None
         try:
-            response = await cancellable(http.send(request.build(http, request.seconds), stream=True))
+            response = await cancellable(transport.handle_async_request(request := step.build(step.seconds)))
+            response.request = request
             if not response.is_success:
                 await response.aread()
             watch.opened(response)
@@ -264,9 +263,9 @@ class AsyncClient:
                     raise Reconnect
         finally:
             if os.getpid() == pid:
-                await http.aclose()
+                await transport.aclose()
             else:
-                inherited.append((http, response, pieces))
+                inherited.append((transport, response, pieces))
 
     @overload
     def transaction(

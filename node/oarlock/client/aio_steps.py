@@ -21,7 +21,10 @@ T = TypeVar("T")
 
 
 async def perform(
-    steps: Steps[T], pools: Pools[httpx.AsyncClient], background: set[asyncio.Task[Any]], check: Callable[[], None]
+    steps: Steps[T],
+    pools: Pools[httpx.AsyncBaseTransport],
+    background: set[asyncio.Task[Any]],
+    check: Callable[[], None],
 ) -> T:
     """Performs the attempts and pauses that `steps` yields, and returns the generator's result.
 
@@ -65,26 +68,33 @@ async def perform(
         abandon()
 
 
-async def _attempt(request: AttemptStep, pools: Pools[httpx.AsyncClient]) -> httpx.Response | httpx.HTTPError:
+async def _attempt(step: AttemptStep, pools: Pools[httpx.AsyncBaseTransport]) -> httpx.Response | httpx.HTTPError:
     loop = asyncio.get_running_loop()
     if loop not in pools.for_this_process():
         _drop_closed_loops(pools)
-    http = pools.borrow(loop)
-    unused = [http]
+    transport = pools.borrow(loop)
+    unused = [transport]
     try:
-        response = await cancellable(http.send(request.build(http)))
-        unused = pools.give_back(http, loop)
+        response = await cancellable(_exchange(transport, step))
+        unused = pools.give_back(transport, loop)
         return response
     except httpx.HTTPError as error:
         failure = error
     finally:
-        for idle_client in unused:
-            await idle_client.aclose()
+        for idle in unused:
+            await idle.aclose()
     drop_tracebacks(failure)
     return failure
 
 
-def _drop_closed_loops(pools: Pools[httpx.AsyncClient]) -> None:
+async def _exchange(transport: httpx.AsyncBaseTransport, step: AttemptStep) -> httpx.Response:
+    response = await transport.handle_async_request(request := step.build())
+    response.request = request
+    await response.aread()
+    return response
+
+
+def _drop_closed_loops(pools: Pools[httpx.AsyncBaseTransport]) -> None:
     for loop in [*pools.for_this_process()]:
         if isinstance(loop, asyncio.AbstractEventLoop) and loop.is_closed():
             pools.for_this_process().pop(loop, None)

@@ -1,9 +1,9 @@
-"""Configures the HTTP connections of a client, and pools the idle ones, separately for each process and event loop.
+"""Pools the idle connections of a client, separately for each process and event loop.
 
-Each attempt of a request borrows an httpx client of its own, and closes that client if the attempt does not complete.
-Sharing one httpx client would be slow, because the overhead of its pool grows quadratically with the number of
-connections. It would also be unsafe, because that pool leaks connections on cancellation, and can deadlock during
-garbage collection.
+Each attempt of a request borrows an httpx transport of its own, and closes it if the attempt does not complete. Sharing
+one transport would be slow, because the overhead of its pool grows quadratically with the number of connections. It
+would also be unsafe, because that pool leaks connections on cancellation, and can deadlock during garbage collection.
+An httpx client around the transport would add a fifth to the cost of a call, for cookies, redirects and logging.
 
 A forked child shares its parent's sockets, so it must not read, write or close them. It must not let the garbage
 collector close them either, for two reasons. First, closing them would remove them from the event loop's poller (such
@@ -15,67 +15,22 @@ connections.
 from __future__ import annotations
 
 import contextlib
-import logging
 import os
 import time
 from collections import deque
 from collections.abc import Callable, Hashable
-from contextvars import ContextVar
-from typing import Any, Generic, TypeVar
-
-import httpx
-
-from oarlock.base.http_clients import AsyncHttpClient, HttpClient
-from oarlock.version import __version__
+from typing import Generic, TypeVar
 
 H = TypeVar("H")
 
-USER_AGENT = f"oarlock-client/{__version__}"
-HEADERS = {"user-agent": USER_AGENT, "accept-encoding": "identity"}  # a compressing proxy would delay watch events
 IDLE_SECONDS = 5.0  # httpx does not reuse a connection that has been idle for longer
 
 inherited: list[object] = []
 """In a forked child, this list keeps the parent's connections from being garbage collected, which would close them."""
 
-_is_own_request: ContextVar[bool] = ContextVar("oarlock_request", default=False)
-_httpx_log = logging.getLogger("httpx")
-
-
-def _lower_own_request(record: logging.LogRecord) -> bool:
-    """httpx logs each request at the level INFO, so an idle client's keepalives would fill an application's log."""
-    if record.levelno != logging.INFO or not _is_own_request.get():
-        return True
-    record.levelno, record.levelname = logging.DEBUG, "DEBUG"
-    return _httpx_log.isEnabledFor(logging.DEBUG)
-
-
-_httpx_log.addFilter(_lower_own_request)
-
-
-class QuietClient(HttpClient):
-    """An httpx client whose requests are logged at the level DEBUG. The application's own requests are unaffected."""
-
-    def send(self, request: httpx.Request, **options: Any) -> httpx.Response:
-        try:
-            _is_own_request.set(True)
-            return super().send(request, **options)
-        finally:
-            _is_own_request.set(False)
-
-
-class QuietAsyncClient(AsyncHttpClient):
-    """The asyncio form of `QuietClient`."""
-
-    async def send(self, request: httpx.Request, **options: Any) -> httpx.Response:
-        try:
-            _is_own_request.set(True)
-            return await super().send(request, **options)
-        finally:
-            _is_own_request.set(False)
-
 
 class Pools(Generic[H]):
-    """Keeps idle httpx clients for reuse.
+    """Keeps idle transports for reuse.
 
     This class deliberately uses no mutex. If the process forked while another thread held the mutex, the mutex would
     stay locked forever in the child.
@@ -104,15 +59,15 @@ class Pools(Generic[H]):
         except LookupError:
             return self.create()
 
-    def give_back(self, http: H, loop: Hashable = None) -> list[H]:
-        """Puts an httpx client back into the pool, and returns the httpx clients that the caller has to close."""
-        self.for_this_process().setdefault(loop, deque()).append((time.monotonic(), http))
+    def give_back(self, transport: H, loop: Hashable = None) -> list[H]:
+        """Puts a transport back into the pool, and returns the transports that the caller has to close."""
+        self.for_this_process().setdefault(loop, deque()).append((time.monotonic(), transport))
         return self.take_expired(loop)
 
     def take_expired(self, loop: Hashable = None) -> list[H]:
-        """Removes the httpx clients that have been idle for too long from the pool, and returns them for closing.
+        """Removes the transports that have been idle for too long from the pool, and returns them for closing.
 
-        If the pool is closed, all of its httpx clients are removed and returned.
+        If the pool is closed, all of its transports are removed and returned.
         """
         idle, expired = self.for_this_process().get(loop, deque()), []
         with contextlib.suppress(IndexError):  # another thread may empty the pool

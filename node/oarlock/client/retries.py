@@ -39,8 +39,12 @@ from oarlock.client.responses import (
     verification_error,
 )
 from oarlock.errors import Error
+from oarlock.version import __version__
 
 T = TypeVar("T")
+
+# A compressing proxy would delay watch events.
+HEADERS = {"user-agent": f"oarlock-client/{__version__}", "accept-encoding": "identity"}
 
 CONNECT_SECONDS = 2.0
 ATTEMPT_SECONDS = 2.0
@@ -91,15 +95,17 @@ class AttemptStep(NamedTuple):
     is_waiting_command: bool = False
     may_be_slow: bool = False  # If True, the attempt must stay open after `seconds`, even if that takes a thread.
 
-    def build(self, http: httpx.Client | httpx.AsyncClient, seconds: float | None = None) -> httpx.Request:
+    def build(self, seconds: float | None = None) -> httpx.Request:
         """Builds the HTTP request, which times out if the member sends nothing for `seconds`.
 
         By default, `seconds` is the time left until the deadline.
         """
         if seconds is None:
             seconds = min(max(self.deadline - time.monotonic(), 0.001), LONGEST_SECONDS)
-        timeout = httpx.Timeout(seconds, connect=min(seconds, CONNECT_SECONDS))
-        return http.build_request(self.method, self.url, headers=self.headers, content=self.content, timeout=timeout)
+        timeout = {"connect": min(seconds, CONNECT_SECONDS), "read": seconds, "write": seconds}
+        return httpx.Request(
+            self.method, self.url, headers=HEADERS | self.headers, content=self.content, extensions={"timeout": timeout}
+        )
 
 
 class PauseStep(NamedTuple):

@@ -16,7 +16,7 @@ from oarlock.client.calls import TIMEOUT_SECONDS, Calls, FenceSource, conditions
 from oarlock.client.cancellation import Cancellation, check_type, raise_if_canceled
 from oarlock.client.credentials import Credentials
 from oarlock.client.live_queries import LiveQueryState
-from oarlock.client.pools import HEADERS, Pools, QuietClient, inherited
+from oarlock.client.pools import Pools, inherited
 from oarlock.client.responses import Change, Item, Listing
 from oarlock.client.retries import Steps
 from oarlock.client.sync_leases import Lease, Lock, Term, finish_releases
@@ -76,9 +76,7 @@ class Client:
         """Creates a client. No connection is opened before the first call."""
         self._credentials = source = Credentials(endpoints, credentials, token, ca_file, cert_file, key_file)
         self._calls = Calls(source.urls, timeout)
-        self._pools = Pools[httpx.Client](
-            lambda: QuietClient(headers=HEADERS, transport=Transport(source), trust_env=False)
-        )
+        self._pools = Pools[httpx.BaseTransport](lambda: Transport(source))
         self._performer = StepExecutor(self._pools)
 
     def __enter__(self) -> Self:
@@ -100,8 +98,8 @@ class Client:
         """
         finish_releases(lambda renewer: renewer.client is self and renewer.claim.ending)
         self._pools.closed = True
-        for http in self._pools.take_expired():
-            http.close()
+        for transport in self._pools.take_expired():
+            transport.close()
 
     # -- keys -------------------------------------------------------------------------------------------------------
 
@@ -237,11 +235,12 @@ class Client:
                 watch.ended(None)
 
     def _stream(self, watch: StreamState[T], cancel: Cancellation | None) -> Iterator[T]:
-        pid, http, step = os.getpid(), self._pools.create(), watch.request()
+        pid, transport, step = os.getpid(), self._pools.create(), watch.request()
         response = pieces = None
         try:
-            with interrupted_by(cancel, request := step.build(http, step.seconds)):
-                response = http.send(request, stream=True)
+            with interrupted_by(cancel, request := step.build(step.seconds)):
+                response = transport.handle_request(request)
+                response.request = request
                 if not response.is_success:
                     response.read()
                 watch.opened(response)
@@ -251,9 +250,9 @@ class Client:
                         raise Reconnect
         finally:
             if os.getpid() == pid:
-                http.close()
+                transport.close()
             else:
-                inherited.append((http, response, pieces))
+                inherited.append((transport, response, pieces))
 
     @overload
     def transaction(

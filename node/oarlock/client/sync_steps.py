@@ -23,7 +23,6 @@ import httpx
 from oarlock.base.http_clients import drop_tracebacks
 from oarlock.client.cancellation import Cancellation, on_cancel, raise_if_canceled
 from oarlock.client.pools import Pools, inherited
-from oarlock.client.responses import ADVICE
 from oarlock.client.retries import AttemptResult, AttemptStep, Steps
 
 T = TypeVar("T")
@@ -31,7 +30,7 @@ _Replies: TypeAlias = queue.SimpleQueue[AttemptResult | Exception | None]  # Non
 
 
 class StepExecutor:
-    def __init__(self, pools: Pools[httpx.Client]) -> None:
+    def __init__(self, pools: Pools[httpx.BaseTransport]) -> None:
         self._pools = pools
         self._latency = float("inf")  # the duration of the latest attempt in seconds; infinite if it timed out
 
@@ -83,22 +82,22 @@ class StepExecutor:
         return True
 
     def _attempt(self, request: AttemptStep, seconds: float | None) -> AttemptResult:
-        started_at, http = time.monotonic(), self._pools.borrow()
-        unused = [http]
+        started_at, transport = time.monotonic(), self._pools.borrow()
+        unused = [transport]
         try:
-            response = _exchange(http, request, seconds)
+            response = _exchange(transport, request, seconds)
             if not request.is_waiting_command:
                 self._latency = time.monotonic() - started_at
-            unused = []  # if give_back is interrupted, `finally` must not close a client that is back in the pool
-            unused = self._pools.give_back(http)
+            unused = []  # if give_back is interrupted, `finally` must not close a transport that is back in the pool
+            unused = self._pools.give_back(transport)
             return AttemptResult(request, response)
         except httpx.HTTPError as error:
             if isinstance(error, httpx.TimeoutException):
                 self._latency = float("inf")
             failure = error
         finally:
-            for idle_client in unused:
-                idle_client.close()
+            for idle in unused:
+                idle.close()
         drop_tracebacks(failure)
         return AttemptResult(request, failure)
 
@@ -113,21 +112,21 @@ def _next_reply(replies: _Replies, seconds: float) -> AttemptResult | None:
     return reply
 
 
-def _exchange(http: httpx.Client, request: AttemptStep, seconds: float | None) -> httpx.Response:
+def _exchange(transport: httpx.BaseTransport, step: AttemptStep, seconds: float | None) -> httpx.Response:
     """Sends a request and reads the response.
 
     The timeout of httpx limits only a single read, so this function checks the overall deadline after each read.
     """
-    response, pieces = http.send(request.build(http, seconds), stream=True), []
-    for piece in response.iter_raw():
+    response, pieces = transport.handle_request(request := step.build(seconds)), []
+    assert isinstance(response.stream, httpx.SyncByteStream)
+    for piece in response.stream:
         pieces.append(piece)
-        if time.monotonic() > request.deadline:
+        if time.monotonic() > step.deadline:
             raise httpx.ReadTimeout("the response was not complete within the timeout")
-    complete = httpx.Response(
-        response.status_code, headers=response.headers, content=b"".join(pieces), request=response.request
-    )
-    complete.extensions[ADVICE] = response.extensions.get(ADVICE)
-    return complete
+    response.stream.close()
+    response.request, response.stream = request, httpx.ByteStream(b"".join(pieces))
+    response.read()
+    return response
 
 
 @contextlib.contextmanager

@@ -275,9 +275,7 @@ async def test_only_the_requests_of_the_application_are_logged_at_info(local: Lo
         with Client(local.url) as store:
             next(store.watch("a", since=store.put("a", "1")))
         httpx.get(f"{local.url}/v1/status", trust_env=False)  # noqa: ASYNC210  # in the same context
-    levels = [record.levelno for record in caplog.records if record.name == "httpx"]
-    assert levels.count(logging.INFO) == 1
-    assert (logging.DEBUG in levels) == (level == logging.DEBUG)
+    assert [record.levelno for record in caplog.records if record.name == "httpx"] == [logging.INFO]
 
 
 # -- the store

@@ -111,16 +111,16 @@ async def test_canceling_all_tasks_at_any_iteration_leaves_no_queue_entry_or_lea
 @pytest.mark.parametrize("kind", KINDS)
 async def test_cancellation_undoes_a_request_that_was_already_applied(member, kind, monkeypatch):
     """The member has applied the first request, but the client is cancelled before it sees the response."""
-    send, applied = httpx.AsyncClient.send, asyncio.Event()
+    send, applied = httpx.AsyncHTTPTransport.handle_async_request, asyncio.Event()
 
-    async def send_and_withhold_the_response(http, request):
+    async def send_and_withhold_the_response(transport, request):
         monkeypatch.undo()
-        (await send(http, request)).raise_for_status()
+        assert (await send(transport, request)).is_success
         applied.set()
         await asyncio.Future()
 
     async with AsyncClient(member.urls) as client:
-        monkeypatch.setattr(httpx.AsyncClient, "send", send_and_withhold_the_response)
+        monkeypatch.setattr(httpx.AsyncHTTPTransport, "handle_async_request", send_and_withhold_the_response)
         entering = asyncio.create_task(KINDS[kind](client, "job").__aenter__())
         await applied.wait()
         assert member.leases()

@@ -37,7 +37,7 @@ Handler = Callable[[httpx.Request], httpx.Response]
 
 def mocked(urls: list[str], handler: Handler) -> CommandClient:
     client = CommandClient(*urls)
-    client._pools.create = lambda: httpx.Client(transport=httpx.MockTransport(handler))
+    client._pools.create = lambda: httpx.MockTransport(handler)
     return client
 
 

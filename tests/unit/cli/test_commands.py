@@ -183,9 +183,7 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str, bytes]]:
         problem = {"status": 404, "code": "key_not_found", "detail": "there is no such key", "outcome": "not_applied"}
         return httpx.Response(404, headers=headers, json={**problem, "title": "Not Found", "retryable": False})
 
-    monkeypatch.setattr(
-        "oarlock.client.pools.Pools.borrow", lambda _: httpx.Client(transport=httpx.MockTransport(respond))
-    )
+    monkeypatch.setattr("oarlock.client.pools.Pools.borrow", lambda _: httpx.MockTransport(respond))
     return seen
 
 
@@ -250,9 +248,7 @@ def test_json_error_includes_an_unknown_outcome(monkeypatch: pytest.MonkeyPatch)
     def breaks(request: httpx.Request) -> httpx.Response:
         raise httpx.ReadError("broken", request=request)
 
-    monkeypatch.setattr(
-        "oarlock.client.pools.Pools.borrow", lambda _: httpx.Client(transport=httpx.MockTransport(breaks))
-    )
+    monkeypatch.setattr("oarlock.client.pools.Pools.borrow", lambda _: httpx.MockTransport(breaks))
     monkeypatch.setattr("oarlock.client.diagnostics.speaks_tls", lambda url: False)
     result = CliRunner().invoke(build_app(), ["put", "a", "b", "-o", "json"])
     assert result.exit_code == UNKNOWN

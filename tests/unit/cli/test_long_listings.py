@@ -16,7 +16,6 @@ import httpx
 import pytest
 from tests.unit.cli.support import mocked
 
-from oarlock.base.http_clients import HttpClient
 from oarlock.cli.kv import history, keys, read_ahead
 from oarlock.cli.output import CommandError, Output
 
@@ -55,7 +54,7 @@ def test_list_reads_all_pages_before_it_prints_without_keeping_them(
         page = {"items": items, "revision": 1, "next": f"/v1/kv?after={number + 1}" if number + 1 < PAGES else ""}
         return httpx.Response(200, headers=HEADERS, content=json.dumps(page))
 
-    client._pools.create = lambda: HttpClient(transport=httpx.MockTransport(respond))
+    client._pools.create = lambda: httpx.MockTransport(respond)
     monkeypatch.setattr(keys, "connect", lambda *_: client)
     with printed.open("w") as stdout, monkeypatch.context() as patch, needing_less_than(PAGES * len(VALUE) // 3):
         patch.setattr("sys.stdout", stdout)

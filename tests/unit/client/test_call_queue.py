@@ -45,7 +45,7 @@ class Member:
         self.seconds, self.respond = seconds, respond
         self.paths, self.open, self.most_open = [], 0, 0
         self.client = AsyncClient(URLS[:2], timeout=TIMEOUT)
-        self.client._pools.create = lambda: httpx.AsyncClient(transport=httpx.MockTransport(self.handle))
+        self.client._pools.create = lambda: httpx.MockTransport(self.handle)
 
     async def handle(self, request):
         self.paths.append(request.url.path)

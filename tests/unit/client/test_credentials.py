@@ -333,7 +333,7 @@ def test_no_secret_is_logged_or_shown(world: World, write: Write, caplog: pytest
         shown += [*traceback.format_exception(raised.value), repr(raised.value)]
     basic = base64.b64encode(b"ann:sEcret@").decode()
     assert [header for header, _ in server.seen] == [f"Basic {basic}", f"Basic {basic}", f"Bearer {TOKEN}"]
-    assert {"httpx", "httpcore.http11"} <= {record.name for record in caplog.records}
+    assert "httpcore.http11" in {record.name for record in caplog.records}
     text = caplog.text + "".join(shown) + repr(vars(Credentials().access))
     assert not [secret for secret in ("sEcret", basic, "PRIVATE KEY") if secret in text]
 

@@ -110,7 +110,7 @@ def run_in(directory: Path, *command: str | Path) -> str:
 def test_client_wheel_needs_only_its_own_dependencies(tmp_path: Path) -> None:
     site = tmp_path / "site"
     zipfile.ZipFile(build_wheel(tmp_path, ROOT / "node")).extractall(site)
-    for name in ("httpx", "httpcore", "h11", "anyio", "idna", "certifi", "msgspec", "typing_extensions"):
+    for name in ("httpx", "httpcore", "h11", "anyio", "idna", "certifi", "msgspec", "sniffio", "typing_extensions"):
         spec = importlib.util.find_spec(name)
         source = Path(spec.origin).parent if spec.submodule_search_locations else Path(spec.origin)
         (site / source.name).symlink_to(source)

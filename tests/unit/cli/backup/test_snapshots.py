@@ -52,7 +52,7 @@ class Members:
 def members(monkeypatch: pytest.MonkeyPatch) -> Members:
     made = Members()
     transport = httpx.MockTransport(made.respond)
-    monkeypatch.setattr("oarlock.client.pools.Pools.borrow", lambda _: httpx.Client(transport=transport))
+    monkeypatch.setattr("oarlock.client.pools.Pools.borrow", lambda _: transport)
     return made
 
 
