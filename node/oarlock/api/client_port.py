@@ -28,7 +28,7 @@ from oarlock.api.http.asgi import (
 )
 from oarlock.api.http.browser_requests import browser_error, may_be_browser
 from oarlock.api.http.errors import ApiError, to_problem
-from oarlock.api.http.request_headers import is_cross_origin, parse_headers
+from oarlock.api.http.request_headers import CLUSTER, is_cross_origin, parse_headers
 from oarlock.api.kv.app import RESOURCES, KvApp
 from oarlock.api.kv.keys import PREFIX
 from oarlock.api.limits import Limits
@@ -155,6 +155,11 @@ class ClientApp:
             await self._reject(scope, send, error, Code.PERMISSION_DENIED, error.detail)
         elif self._is_raw_path(scope["raw_path"]):
             await self._raw_app(scope, receive, send)
+        elif (cluster := dict(scope["headers"]).get(CLUSTER)) is not None and (
+            error := self._raw_app.cluster_error(cluster)
+        ):
+            error.headers = [*error.headers, *self._raw_app.common_headers()]
+            await self._reject(scope, send, error, Code.FAILED_PRECONDITION, error.detail)
         elif scope["raw_path"].startswith(routes.PREFIXES):
             await self._gateway(scope, receive, send)
         elif scope["path"] in probes.PATHS:

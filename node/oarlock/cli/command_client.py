@@ -11,6 +11,7 @@ docs/use/command-line.md):
   unresponsive member therefore normally delays the request by only a second.
 * A request that gets 401 is sent once more if the credentials have changed in the meantime.
 * A wrong URL is reported immediately, because waiting or trying another member would not correct it.
+* All requests go to one cluster. They do not follow a restore, because they may depend on earlier responses.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from typing import Any
 import httpx
 
 from oarlock.client import diagnostics
+from oarlock.client.cluster_identity import CLUSTER_HEADER, Clusters, only_in
 from oarlock.client.diagnostics import CONNECT_SECONDS, GATEWAY
 from oarlock.client.endpoints import Endpoints
 from oarlock.client.retries import MAX_KEYS, PROMPT_SECONDS, KeyClock, is_undecided
@@ -35,6 +37,7 @@ PAUSE_SECONDS = 0.5  # multiplied by the number of failed rounds
 RETRY_SECONDS = 30.0  # No further round starts after this time.
 PROBE_SECONDS = (1.0, 3.0)  # Probe timeouts. The second is for slow networks, and is used only if no member responded.
 RECORDED = (404, 409, 412)  # If a retried write gets one of these errors, its first attempt also changed nothing.
+MISDIRECTED = 421  # The member belongs to a different cluster, and has done nothing.
 TEMPORARY = (429, *GATEWAY)  # Another member, or a later attempt, may succeed.
 
 
@@ -54,6 +57,7 @@ class CommandClient(Client):
         # Duplicates are kept, because users repeat the URL of a load balancer to get retries.
         self._urls = self._credentials.access.listed_urls
         self._ordered: list[str] | None = None
+        self._cluster = ""
 
     @property
     def urls(self) -> list[str]:
@@ -66,8 +70,10 @@ class CommandClient(Client):
     def has_several_endpoints(self) -> bool:
         return len(self._urls) > 1
 
-    def prefer(self, urls: list[str]) -> None:
-        """Sets the order in which the same URLs are tried."""
+    def prefer(self, urls: list[str], clusters: Clusters) -> None:
+        """Sets the order in which the same URLs are tried, and adopts the one cluster that a survey has found."""
+        self._calls.endpoints.cluster.adopt(clusters)
+        self._cluster = self._calls.endpoints.cluster.id
         if urls != self._urls:
             self._urls, self._ordered = urls, None
             for url in urls[1:]:
@@ -152,6 +158,17 @@ class CommandClient(Client):
                 self._ordered = _responsive_first(urls, http)
         return list(self._ordered)
 
+    def _send(self, method: str, url: str, path: str, content: bytes, headers: Mapping[str, str]) -> httpx.Response:
+        with self.connection() as http:
+            response = http.request(
+                method, url + path, content=content or None, headers={**headers, **only_in(self._cluster)}
+            )
+        if response.is_success and (found := response.headers.get(CLUSTER_HEADER)):
+            self._cluster = self._cluster or found
+            if found != self._cluster:  # Release 0.7 ignores the request's header, and names its cluster in a list.
+                raise WrongEndpoint(f"{url} belongs to a different cluster: check the URL", reason="other_cluster")
+        return response
+
     def _request(
         self, method: str, path: str, content: bytes, headers: Mapping[str, str], *, write: bool, repeat: bool
     ) -> httpx.Response:
@@ -165,10 +182,9 @@ class CommandClient(Client):
                 time.sleep(PAUSE_SECONDS * attempt)
             for url in self.ordered_urls():
                 try:
-                    with self.connection() as http:
-                        response = http.request(method, url + path, content=content or None, headers=dict(headers))
+                    response = self._send(method, url, path, content, headers)
                     diagnostics.check_port(url, response, write=write)
-                    temporary = repeat and response.status_code in TEMPORARY
+                    temporary = response.status_code == MISDIRECTED or (repeat and response.status_code in TEMPORARY)
                     try_next = temporary or diagnostics.another_member_may_apply(response)
                     is_decisive = response.is_success or response.status_code in RECORDED
                     if not try_next and (is_decisive or last is None or not last.unknown):

@@ -13,25 +13,28 @@ from oarlock.base.credentials_directory import find_directory
 from oarlock.base.urls import is_base_url
 from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock.cli.process.token_reload import read_token
-from oarlock.cli.redaction import HIDDEN
+from oarlock.cli.redaction import HIDDEN, without_credentials
 from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, TlsError
 
 if TYPE_CHECKING:  # Each command imports only the client that it needs, which shortens its startup time.
     from oarlock.admin_client.client import AdminClient
     from oarlock.cli.command_client import CommandClient
     from oarlock.cli.endpoint_survey import Connection
+    from oarlock.client.cluster_identity import Clusters
 
 _HOST_AND_PORT = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[\w.-]+):[0-9]+")
 
 
-def connect(endpoints: Sequence[str], token: str | None) -> CommandClient:
+def connect(endpoints: Sequence[str], token: str | None, *, one_cluster: bool = True) -> CommandClient:
     """Returns a client for the endpoints, which prefers those with a cluster. Its errors never contain the token.
 
-    Without endpoints, the client uses those of the credentials directory, or else the default URL.
+    Without endpoints, the client uses those of the credentials directory, or else the default URL. A command that
+    itself reports endpoints of different clusters passes `one_cluster=False`.
     """
     client = create_client(endpoints, token)
-    if client.has_several_endpoints:
-        client.prefer(_prefer_cluster(client.connection, client.urls, "/v1/status"))
+    if one_cluster and client.has_several_endpoints:
+        urls, clusters = _survey_one_cluster(client.connection, client.urls, "/v1/status")
+        client.prefer(urls, clusters)
     return client
 
 
@@ -58,18 +61,19 @@ def connect_admin(
 
     urls, http = split_endpoints(peers), http_client(read_token(token_file))
     if one_cluster:
-        urls = _prefer_cluster(lambda: nullcontext(http), urls, "/admin/status")
+        urls, _ = _survey_one_cluster(lambda: nullcontext(http), urls, "/admin/status")
     return AdminClient(urls, http, timeout_seconds, token_file, on_waiting=print_note)
 
 
-def _prefer_cluster(connection: Connection, urls: Sequence[str], status_path: str) -> list[str]:
-    """Returns the URLs with the Idle members last, and warns if the others belong to different clusters."""
-    from oarlock.cli.endpoint_survey import KEEP_ONE_CLUSTER, SEVERAL_CLUSTERS, describe_split, idle_last, survey
+def _survey_one_cluster(connection: Connection, urls: Sequence[str], status_path: str) -> tuple[list[str], Clusters]:
+    """Returns the URLs with the Idle members last, and their clusters. Fails if there are several clusters."""
+    from oarlock.cli.endpoint_survey import idle_last, survey
+    from oarlock.client.cluster_identity import KEEP_ONE_CLUSTER, SEVERAL_CLUSTERS, describe_split
 
     clusters = survey(connection, urls, status_path)
-    if split := describe_split(clusters):
-        print_note(f"warning: {SEVERAL_CLUSTERS}: {split}. {KEEP_ONE_CLUSTER}")
-    return idle_last(urls, clusters)
+    if split := describe_split({without_credentials(url): cluster for url, cluster in clusters.items()}):
+        raise CommandError(f"{SEVERAL_CLUSTERS}: {split}. {KEEP_ONE_CLUSTER}", reason="several_clusters")
+    return idle_last(urls, clusters), clusters
 
 
 def with_scheme(address: str, *, tls: bool | None = None) -> str:

@@ -22,11 +22,11 @@ import typer
 from oarlock.base.stdio import printable
 from oarlock.cli.command_client import CommandClient
 from oarlock.cli.connections import connect, create_client, split_endpoints
-from oarlock.cli.endpoint_survey import SEVERAL_CLUSTERS, describe_split
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import FAILED, UNKNOWN, CommandError, Output, print_note, print_result
 from oarlock.cli.redaction import redacted, without_credentials
 from oarlock.client import diagnostics
+from oarlock.client.cluster_identity import SEVERAL_CLUSTERS, describe_split
 from oarlock.cluster.problems import OPEN_CLUSTER
 from oarlock.errors import CallError, WrongEndpoint
 
@@ -68,7 +68,8 @@ class Report(NamedTuple):
     @property
     def failure(self) -> str:
         """A summary of why the check has failed, or an empty string if it has passed."""
-        if split := describe_split({url: c.overview.cluster_id for url, c in self.checks.items() if c.overview}):
+        clusters = {without_credentials(url): c.overview.cluster_id for url, c in self.checks.items() if c.overview}
+        if split := describe_split(clusters):
             return f"Inconsistent: {SEVERAL_CLUSTERS}: {split}"
         if (verdict := self.verdict) is not None and verdict.level != "healthy":
             return verdict.text

@@ -81,7 +81,7 @@ class AsyncClient:
     ) -> None:
         """Creates a client. No connection is opened before the first call."""
         self._credentials = source = Credentials(endpoints, credentials, token, ca_file, cert_file, key_file)
-        self._calls = Calls(source.urls, timeout)
+        self._calls = Calls(source.urls, timeout, surveys=True)
         self._pools = Pools[httpx.AsyncClient](
             lambda: QuietAsyncClient(headers=HEADERS, transport=AsyncTransport(source), trust_env=False)
         )
@@ -455,8 +455,7 @@ class Transaction:
         """
         draft = self.draft
         if not draft.known(key):
-            steps = self._client._calls.get_with_revision(key, draft.revision)
-            draft.read[key], draft.revision = await self._client._run_queued(steps)
+            await self._client._run_queued(self._client._calls.read_into(draft, key))
         text = draft.text(key)
         return default if text is None else text
 

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, Protocol
 
 import httpx
 
+from oarlock.client.cluster_identity import CLUSTER_HEADER, only_in
 from oarlock.client.commands import CommandCall
 from oarlock.client.encoding import (
     key_path,
@@ -35,7 +36,7 @@ from oarlock.client.retries import (
 )
 from oarlock.client.txn_buffer import TxnBuffer
 from oarlock.client.typed_calls import Method, encode_call
-from oarlock.errors import Error
+from oarlock.errors import Error, Lost
 
 __all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "FenceSource", "KeyListing", "LockEntry", "uuid7"]
 
@@ -66,6 +67,7 @@ class LockEntry(NamedTuple):
     name: str
     token: int
     lease: str
+    cluster: str = ""  # A different cluster may have given the same token to a different holder.
 
 
 class KeyListing(NamedTuple):
@@ -75,11 +77,11 @@ class KeyListing(NamedTuple):
 
 
 class Calls:
-    def __init__(self, urls: list[str] | Callable[[], list[str]], timeout: float) -> None:
+    def __init__(self, urls: list[str] | Callable[[], list[str]], timeout: float, *, surveys: bool = False) -> None:
         self.endpoints, self.timeout = Endpoints(urls), timeout
         self.waiters: set[object] = set()  # this client's lock acquisitions (`LockLifecycle`) that are still waiting
-        self._retrier = Retrier(self.endpoints, timeout)
-        self.send = self._retrier.send
+        self._retrier = Retrier(self.endpoints, timeout, surveys=surveys)
+        self.send, self.survey = self._retrier.send, self._retrier.survey
         self._has_reported_detached_key = False
 
     # -- keys -------------------------------------------------------------------------------------------------------
@@ -124,21 +126,22 @@ class Calls:
         path = "/v1/kv" + query_of(
             {"prefix": prefix, **_revision_parameters(revision), **({"limit": "1"} if only_first else {})}
         )
+        cluster = ""
         while True:
-            response = check_response((yield from self.send("GET", path)))
-            body = response.json()
+            response = check_response((yield from self.send("GET", path, b"", only_in(cluster))))
+            body, cluster = response.json(), response.headers.get(CLUSTER_HEADER, "")
             items += map(item_in, body["items"])
             path = body.get("next", "")
             if only_first or not path:
-                return KeyListing(items, body["revision"], response.headers.get("oarlock-cluster", ""))
+                return KeyListing(items, body["revision"], cluster)
 
-    def get_with_revision(self, key: str, revision: int | None) -> Steps[tuple[Item | None, int]]:
-        """Reads a key, and returns its item together with the revision at which the store was read.
-
-        The item is None if the key does not exist.
-        """
-        response = yield from self.send("GET", key_path(key, _revision_parameters(revision)))
-        return item_of(key, response), revision or int(response.headers["oarlock-revision"])
+    def read_into(self, draft: TxnBuffer, key: str) -> Steps[None]:
+        """Reads a key for a transaction. The first read determines the revision and the cluster of the others."""
+        path = key_path(key, _revision_parameters(draft.revision))
+        response = yield from self.send("GET", path, b"", only_in(draft.cluster))
+        draft.read[key] = item_of(key, response)
+        draft.revision = draft.revision or int(response.headers["oarlock-revision"])
+        draft.cluster = draft.cluster or response.headers.get(CLUSTER_HEADER, "")
 
     def transact(self, body: dict[str, Any] | bytes, headers: dict[str, str] | None = None) -> Steps[dict[str, Any]]:
         """Sends a transaction to `/v1/txn`, and returns the decoded response.
@@ -153,13 +156,18 @@ class Calls:
         return self.send("POST", "/v1/txn", content, JSON | headers, write=WriteIdentity())
 
     def commit(self, draft: TxnBuffer, fence_headers: dict[str, str]) -> Steps[bool]:
-        """Commits a client-side transaction. Returns False if a key that it has read has changed."""
+        """Commits a client-side transaction. Returns False if a key that it has read, or the cluster, has changed."""
         if not draft.written and not fence_headers:
             return True
         for key in draft.keys_with_unknown_lease():
-            draft.read[key], draft.revision = yield from self.get_with_revision(key, draft.revision)
+            yield from self.read_into(draft, key)
         draft.check_kept_leases()
-        response = yield from self._send_transaction(draft.body({}), fence_headers)
+        try:
+            response = yield from self._send_transaction(draft.body({}), only_in(draft.cluster) | fence_headers)
+        except Lost as error:
+            if fence_headers or error.code != "cluster_changed":
+                raise
+            return False
         if response.status_code == 400 and "unknown field `ttl_seconds`" in response.text:
             succeeded = yield from self._commit_with_leases(draft, fence_headers, response)
         else:
@@ -203,7 +211,7 @@ class Calls:
         lease: str = check_response(response).json()["lease"]
         return lease
 
-    def keep_alive(self, lease: str, ttl: float | None = None) -> Steps[float]:
+    def keep_alive(self, lease: str, ttl: float | None = None, cluster: str = "") -> Steps[float]:
         """Renews a lease, and returns the monotonic time at which the successful request was sent.
 
         The lease is valid for at least its TTL from that time.
@@ -212,14 +220,20 @@ class Calls:
         if not ttl:
             return sent_at(check_response((yield from self.send("POST", path))))
         timeout = min(self.timeout, max(ttl, ELECTION_SECONDS))
-        return sent_at(
-            check_response((yield from self.send("POST", path, longest=ttl / ATTEMPTS_PER_TTL, timeout=timeout)))
-        )
+        steps = self.send("POST", path, b"", only_in(cluster), longest=ttl / ATTEMPTS_PER_TTL, timeout=timeout)
+        return sent_at(check_response((yield from steps)))
 
-    def revoke(self, lease: str, write: WriteIdentity | None = None, ttl: float = inf) -> Steps[bool]:
+    def revoke(
+        self, lease: str, write: WriteIdentity | None = None, ttl: float = inf, cluster: str = ""
+    ) -> Steps[bool]:
         """Revokes a lease. Returns False if the lease had already expired or been revoked."""
         response = yield from self.send(
-            "DELETE", lease_path(lease), write=write or WriteIdentity(), longest=ttl / ATTEMPTS_PER_TTL
+            "DELETE",
+            lease_path(lease),
+            b"",
+            only_in(cluster),
+            write=write or WriteIdentity(),
+            longest=ttl / ATTEMPTS_PER_TTL,
         )
         return was_found(response, "lease_not_found")
 
@@ -289,11 +303,12 @@ def conditions(if_revision: int | None, fence: FenceSource | None) -> dict[str, 
         if not getattr(fence, "token", 0):
             raise TypeError("fence must be a lock that is held; use the lock within its `with` block")
         headers["oarlock-fence"] = f"{quoted_name(fence.name)};{fence.token}"
+        headers |= only_in(fence.cluster if isinstance(fence, LockEntry) else "")
     return headers
 
 
 def _if_token(entry: LockEntry) -> dict[str, str]:
-    return {"if-match": f'"{entry.token}"'}
+    return {"if-match": f'"{entry.token}"'} | only_in(entry.cluster)
 
 
 def _revision_parameters(revision: int | None) -> dict[str, str]:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 import httpx
 
 from oarlock.base.urls import is_base_url
+from oarlock.client.cluster_identity import ClusterIdentity
 
 DEFAULT_ENDPOINTS = "http://127.0.0.1:2379"
 AVOID_SECONDS = 30.0
@@ -47,6 +48,7 @@ class Endpoints:
 
     def __init__(self, urls: list[str] | Callable[[], list[str]]) -> None:
         self._latest = urls if callable(urls) else lambda: urls
+        self.cluster = ClusterIdentity(self._latest)
         self._first = 0  # the index of the leader's URL, if the leader is known
         self._members: dict[str, str] = {}  # the URL of each node ID
         self._tried: set[str] = set()

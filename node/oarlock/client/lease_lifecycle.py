@@ -7,6 +7,7 @@ One such acquisition is called a claim. Invariants:
   repeats the write with the same idempotency key. It then revokes that lease.
 * A lease's TTL is counted from the moment at which the request was sent, never from the arrival of the response.
 * Only the process that acquired a lease or lock holds it. A forked child treats it as lost.
+* A claim is lost when its cluster is replaced. A restored copy of its lease is left to expire.
 """
 
 from __future__ import annotations
@@ -88,9 +89,13 @@ class LeaseLifecycle:
         return os.getpid() != self._pid
 
     @property
+    def cluster(self) -> str:
+        return self._acquiring.cluster
+
+    @property
     def lost(self) -> bool:
         """True if the lease has been lost, or may have been. A late successful keepalive does not reset it to False."""
-        expired = time.monotonic() > self._valid_until
+        expired = time.monotonic() > self._valid_until or self._calls.endpoints.cluster.has_replaced(self.cluster)
         if expired and not self.ending:
             self._lost = True
         return expired or self._lost or self.inherited
@@ -111,7 +116,7 @@ class LeaseLifecycle:
         self._record_renewal(sent_at_seconds)
         # After a slow acquisition, renew immediately so that the block starts with a full TTL.
         if time.monotonic() > sent_at_seconds + min(self._ttl / 10, HEARTBEAT_SECONDS):
-            self._record_renewal((yield from self._calls.keep_alive(self.lease, self._ttl)))
+            self._record_renewal((yield from self._calls.keep_alive(self.lease, self._ttl, self.cluster)))
         self.acquired = True
 
     def _obtain(self) -> Steps[None]:
@@ -120,7 +125,7 @@ class LeaseLifecycle:
     def renew(self) -> Steps[bool]:
         """Sends a keepalive. Returns False if renewal should stop, because the lease is lost or the block has ended."""
         try:
-            self._record_renewal((yield from self._calls.keep_alive(self.lease, self._ttl)))
+            self._record_renewal((yield from self._calls.keep_alive(self.lease, self._ttl, self.cluster)))
         except Lost:
             self._lost = self._lost or not self.ending
             return False
@@ -191,7 +196,7 @@ class LeaseLifecycle:
         yield from self._obtain()
 
     def _send_release(self) -> Steps[bool]:
-        return (yield from self._calls.revoke(self.lease, self._release_write(), self._ttl))
+        return (yield from self._calls.revoke(self.lease, self._release_write(), self._ttl, self.cluster))
 
     def raise_if_failed(self, *, released: bool) -> None:
         """Raises Lost if the lease or lock was lost during the `with` block, and Error if releasing it failed.
@@ -238,7 +243,7 @@ class LockLifecycle(LeaseLifecycle):
 
     @property
     def lock_entry(self) -> LockEntry:
-        return LockEntry(self._name, self.token, self.lease)
+        return LockEntry(self._name, self.token, self.lease, self.cluster)
 
     def _obtain(self) -> Steps[None]:
         """Repeats the lock request until the lock is acquired.
@@ -297,6 +302,9 @@ class LockLifecycle(LeaseLifecycle):
 
         Raises `error` if it is permanent, if the wait has timed out, or if no member has ever responded.
         """
+        if error.code == "cluster_changed":  # The client joins the queue of the new cluster.
+            self.lease, self.token, self._acquiring = "", 0, WriteIdentity(outlives_key=True)
+            return
         remaining = self._wait_until - time.monotonic()
         if not is_temporary(error) or remaining <= 0:
             raise error

@@ -24,7 +24,7 @@ _KINDS: dict[str, type[Error]] = {
     "lease_not_found": Lost,
     "compacted": Compacted,
 }
-_TEMPORARY_STATUSES = (408, 429, 502, 503, 504)
+_TEMPORARY_STATUSES = (408, 421, 429, 502, 503, 504)
 _WRONG_ADDRESS_CODES = ("http_error", "no_such_route", "method_not_allowed", "unauthorized", "tls_required")
 
 
@@ -183,6 +183,10 @@ def is_members_error(error: Error) -> bool:
 def is_temporary(error: Error) -> bool:
     """Returns True if another member, or a later attempt, may succeed."""
     return error.status in _TEMPORARY_STATUSES or (error.code == "http_error" and error.status >= 500)
+
+
+def is_temporary_status(status: int) -> bool:
+    return status in _TEMPORARY_STATUSES
 
 
 def is_wrong_address(error: Error) -> bool:

@@ -7,6 +7,8 @@ This module does no I/O. It yields steps for `sync.py` and `aio.py` to perform. 
 * All attempts of a write that can take effect carry the same idempotency key, so the write is applied at most once.
 * An error has the outcome `not_applied` only if it is certain that no attempt was applied.
 * A rejected token or a wrong URL is final, unless the credentials or the endpoints have changed since the attempt.
+* A write that may have been applied is never repeated in a cluster that has replaced its own (`cluster_identity.py`),
+  because that cluster may have the write's effect without its idempotency key.
 
 The cluster rejects an unknown UUIDv7 that is five minutes old by the leader's clock, and reports that age. The client
 derives the leader's time from the age, and dates its next keys accordingly (safety rule 30, idempotency records).
@@ -20,25 +22,28 @@ derives the leader's time from the age, and dates its next keys accordingly (saf
 
 from __future__ import annotations
 
+import contextlib
 import secrets
 import time
 from collections.abc import Callable, Generator
-from typing import NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 import httpx
 
+from oarlock.client.cluster_identity import CLUSTER_HEADER, clusters_in, only_in, other_cluster
 from oarlock.client.endpoints import Endpoints
 from oarlock.client.responses import (
     error_of,
     is_from_member,
     is_members_error,
     is_temporary,
+    is_temporary_status,
     is_wrong_address,
     may_be_outdated,
     unreachable,
     verification_error,
 )
-from oarlock.errors import Error
+from oarlock.errors import Compacted, Error, Lost
 
 T = TypeVar("T")
 
@@ -72,6 +77,9 @@ Such a status therefore does not reveal whether another attempt of the write was
 
 PROBE_PATH = "/v1/permissions"
 QUICK_SECONDS = 0.1
+
+STATUS_PATH = "/v1/status"
+SURVEY_SECONDS = 0.5  # An unresponsive member delays a client's first call by this time.
 
 
 class AttemptStep(NamedTuple):
@@ -146,6 +154,7 @@ class WriteIdentity:
         self.created_at = self.unapplied_at = time.monotonic()  # No attempt was applied before `unapplied_at`.
         self.may_be_applied = False  # also true while an attempt is in flight, because the call may be canceled then
         self.may_have_hidden_attempt = False
+        self.cluster = ""  # the cluster of the latest attempt, if it is known
         self._outlives_key = outlives_key
 
     def is_too_late(self, now: float) -> bool:
@@ -178,11 +187,37 @@ class KeyClock:
 
 
 class Retrier:
-    def __init__(self, endpoints: Endpoints, timeout: float) -> None:
+    def __init__(self, endpoints: Endpoints, timeout: float, *, surveys: bool = False) -> None:
         if not isinstance(timeout, (int, float)) or not timeout > 0:
             raise ValueError(f"timeout must be a positive number of seconds, not {timeout!r}")
         self.endpoints, self.timeout = endpoints, timeout
         self.key_clock = KeyClock()
+        self._surveys, self._survey_until = surveys, 0.0
+
+    def survey(self) -> Steps[None]:
+        """Asks all endpoints of a new client for their cluster. Raises Error if they belong to different clusters.
+
+        Otherwise, the order of the URLs would decide which cluster a program uses. The client also learns at which URLs
+        it may follow a restore. Concurrent calls wait for the first call's survey.
+        """
+        until = self._survey_until
+        while self._needs_survey() and until == self._survey_until and time.monotonic() < until:
+            yield PauseStep(SURVEY_SECONDS / 50)
+        if not self._needs_survey():
+            return
+        urls = self.endpoints.urls
+        self._survey_until = deadline = time.monotonic() + min(SURVEY_SECONDS, self.timeout / 4)
+        try:
+            statuses = yield from _statuses(urls, deadline)
+            self.endpoints.cluster.adopt(clusters_in(statuses))
+            if self.endpoints.confirmed:  # The members respond to calls, so a further survey would not help either.
+                self.endpoints.cluster.surveyed_urls = urls
+        finally:
+            self._survey_until = 0.0
+
+    def _needs_survey(self) -> bool:
+        urls = self.endpoints.urls
+        return self._surveys and len(urls) > 1 and urls != self.endpoints.cluster.surveyed_urls
 
     def send(
         self,
@@ -207,9 +242,14 @@ class Retrier:
         `longest` more seconds before it starts the next attempt. `timeout` replaces the client's timeout. Pass
         `is_waiting_command=True` for a command that the member keeps pending after it has raised `NotYet`. Such
         a command can take effect at any time until its connection is closed.
+
+        If `headers` name a cluster (`only_in`) that has been replaced, a GET raises Compacted, and any other request
+        raises Lost. The code is then `cluster_changed`.
         """
         timeout = self.timeout if timeout is None else timeout
         deadline = time.monotonic() + timeout + wait
+        if CLUSTER_HEADER not in (headers or {}):  # A survey must not delay a keepalive.
+            yield from self.survey()
         if write and not write.key:
             write.key = self.key_clock.new_key()
         attempt_seconds = min(ATTEMPT_SECONDS, timeout / 4, longest / 2)
@@ -233,6 +273,7 @@ class Retrier:
                 seconds = max(0.001, min(wait + attempt_seconds, remaining))
                 target = url + (path() if callable(path) else path)
                 keyed = {**(headers or {}), **({"idempotency-key": write.key} if write else {})}
+                keyed |= only_in(call.choose_cluster(method, keyed.get(CLUSTER_HEADER, "")))
                 request = AttemptStep(
                     method, target, keyed, body, seconds, deadline, call, is_waiting_command, may_be_slow
                 )
@@ -284,6 +325,22 @@ class _Call:
         has_wrong_ca = not self._endpoints.confirmed and self._unverified >= UNVERIFIED_ROUNDS * len(self.errors)
         return not has_wrong_ca and any(map(is_temporary, self.errors.values()))
 
+    def choose_cluster(self, method: str, required: str) -> str:
+        """Returns the cluster for the next attempt. Raises Error if the request must not follow a replacement."""
+        cluster, write = self._endpoints.cluster, self._write
+        if write and write.may_be_applied and write.cluster:
+            if cluster.has_replaced(write.cluster):
+                reason = "the cluster was replaced while the write was unconfirmed; read the current state"
+                raise Error(reason, code="cluster_changed", outcome="unknown", status=410)
+            return write.cluster
+        if cluster.has_replaced(required):
+            kind, subject = (Compacted, "revision") if method == "GET" else (Lost, "lock or lease")
+            raise kind(f"the {subject} belongs to a cluster that has been replaced", code="cluster_changed")
+        chosen = required or cluster.id
+        if write:
+            write.cluster = chosen
+        return chosen
+
     def started(self, url: str, request: AttemptStep) -> None:
         """Raises Error if the attempt must not be sent."""
         now, write = time.monotonic(), self._write
@@ -311,7 +368,10 @@ class _Call:
         result, has_changed = reply.result, self._endpoints.changed_since(urls)
         self._unverified = self._unverified + 1 if verification_error(result) else 0
         if isinstance(result, httpx.HTTPError):
+            self._endpoints.cluster.observe(url, "")
             error = unreachable(url, result)
+        elif mismatch := self._check_cluster(url, reply.request, result):
+            error = mismatch
         elif has_changed and not result.is_success and may_be_outdated(error_of(result)):
             error = error_of(result)
         elif self._corrects_key(result, time.monotonic() - started_at):
@@ -333,6 +393,19 @@ class _Call:
         self._update_write()
         self._record_failure(url, error, timed_out=isinstance(result, httpx.TimeoutException))
         return None
+
+    def _check_cluster(self, url: str, request: AttemptStep, response: httpx.Response) -> Error | None:
+        """Records the cluster of a response. Returns an error if the request was meant for a different cluster."""
+        cluster, found = self._endpoints.cluster, response.headers.get(CLUSTER_HEADER, "")
+        cluster.observe(url, found, has_served=not is_temporary_status(response.status_code))
+        expected = request.headers.get(CLUSTER_HEADER) or cluster.id
+        if self._write:
+            self._write.cluster = self._write.cluster or expected
+        if not found or not expected or found == expected:
+            return None
+        error = other_cluster(url, found, expected)
+        error.outcome = "unknown" if response.is_success else error_of(response).outcome
+        return error
 
     def _corrects_key(self, response: httpx.Response, seconds: float) -> bool:
         """Replaces a key that was rejected as too old, and returns True, unless any attempt with it may take effect."""
@@ -376,6 +449,24 @@ class _Call:
         return error
 
 
+def _statuses(urls: list[str], deadline: float) -> Steps[dict[str, dict[str, Any]]]:
+    """Requests the status from all URLs concurrently, and returns the statuses that arrive before the deadline."""
+    call, replies = object(), list[AttemptResult]()
+    for url in urls:
+        if reply := (yield AttemptStep("GET", url + STATUS_PATH, {}, b"", 0.0, deadline, call, may_be_slow=True)):
+            replies.append(reply)
+    while len(replies) < len(urls) and (remaining := deadline - time.monotonic()) > 0:
+        if reply := (yield PauseStep(remaining, call)):
+            replies.append(reply)
+    statuses = {}
+    for request, result in replies:
+        with contextlib.suppress(ValueError):  # The call's own request reports what is wrong with an endpoint.
+            status = result.json() if isinstance(result, httpx.Response) else None
+            if isinstance(status, dict) and "cluster_id" in status:
+                statuses[request.url.removesuffix(STATUS_PATH)] = status
+    return statuses
+
+
 def wait_while_responsive(steps: Steps[T], path: str) -> Steps[T]:
     """Performs `steps`, whose attempts are POST requests for `path`, and extends the wait for each attempt.
 
@@ -409,7 +500,7 @@ def _next_wait(attempt: AttemptStep) -> float:
 
 
 def _is_probe(reply: AttemptResult) -> bool:
-    return reply.request.method == "GET"
+    return reply.request.method == "GET" and reply.request.url.endswith(PROBE_PATH)
 
 
 def _has_leader(reply: AttemptResult) -> bool:

@@ -75,7 +75,7 @@ class Client:
     ) -> None:
         """Creates a client. No connection is opened before the first call."""
         self._credentials = source = Credentials(endpoints, credentials, token, ca_file, cert_file, key_file)
-        self._calls = Calls(source.urls, timeout)
+        self._calls = Calls(source.urls, timeout, surveys=True)
         self._pools = Pools[httpx.Client](
             lambda: QuietClient(headers=HEADERS, transport=Transport(source), trust_env=False)
         )
@@ -429,8 +429,7 @@ class Transaction:
         """
         draft = self.draft
         if not draft.known(key):
-            steps = self._client._calls.get_with_revision(key, draft.revision)
-            draft.read[key], draft.revision = self._client.run(steps)
+            self._client.run(self._client._calls.read_into(draft, key))
         text = draft.text(key)
         return default if text is None else text
 

@@ -22,6 +22,7 @@ class Write(NamedTuple):
 class TxnBuffer:
     def __init__(self) -> None:
         self.revision: int | None = None  # the store's revision at the first read
+        self.cluster = ""  # the cluster of that revision
         self.read: dict[str, Item | None] = {}
         self.written: dict[str, Write] = {}
 

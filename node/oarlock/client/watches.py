@@ -18,6 +18,7 @@ import httpx
 import msgspec
 
 from oarlock.client.calls import Calls, KeyListing
+from oarlock.client.cluster_identity import CLUSTER_HEADER, other_cluster
 from oarlock.client.encoding import query_of, to_base64, to_bytes
 from oarlock.client.responses import (
     Change,
@@ -102,6 +103,7 @@ class StreamState(ABC, Generic[T]):
         if self._pause:
             yield PauseStep(jittered(self._pause))
         self._pause = min(2 * self._pause, LAST_PAUSE_SECONDS) or FIRST_PAUSE_SECONDS
+        yield from self._calls.survey()
         return []
 
     def _choose_endpoint(self) -> float:
@@ -125,11 +127,14 @@ class StreamState(ABC, Generic[T]):
 
         If the response has an error status, the caller must read its body before calling this method.
         """
+        own, cluster = self._calls.endpoints.cluster, response.headers.get(CLUSTER_HEADER, "")
+        own.observe(self._url, cluster, has_served=response.is_success)
+        if cluster and own.id not in ("", cluster):
+            raise other_cluster(self._url, cluster, own.id)
         if not is_from_member(check_response(response)):
             raise foreign_response(response)
         self._calls.endpoints.responded(self._url, response.headers)
         self._is_open = True
-        cluster = response.headers.get("oarlock-cluster", "")
         if cluster and self._cluster and cluster != self._cluster:
             self._cluster_replaced(f"its ID changed from {self._cluster} to {cluster}")
         self._cluster = cluster or self._cluster
@@ -173,6 +178,7 @@ class StreamState(ABC, Generic[T]):
         timed_out = isinstance(cause, httpx.TimeoutException)
         self._unverified = self._unverified + 1 if verification_error(cause) else 0
         if not isinstance(cause, Error):
+            self._calls.endpoints.cluster.observe(self._url, "")
             closed = httpx.RemoteProtocolError("the stream was closed")
             cause = unreachable(self._url, cause if isinstance(cause, httpx.HTTPError) else closed)
         cause.outcome = "not_applied"

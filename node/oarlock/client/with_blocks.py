@@ -100,7 +100,7 @@ class LockBlock(LeaseBlock):
     @property
     def _lock_entry(self) -> LockEntry:
         claim = self._own_claim()
-        return LockEntry(self.name, claim.token, claim.lease) if claim else LockEntry(self.name, 0, "")
+        return LockEntry(self.name, claim.token, claim.lease, claim.cluster) if claim else LockEntry(self.name, 0, "")
 
 
 def lease_id(lease: LeaseBlock | str | None) -> str:

@@ -104,6 +104,7 @@ CLIENT_ERRORS: Final = (
     ErrorCode(413, "request_too_large", "The key or the body exceeds a [limit](limits.md)."),
     ErrorCode(415, "not_grpc", "The path is a gRPC method, but the HTTP/2 request is not a gRPC call."),
     ErrorCode(415, "packed_body", "The request has a `Content-Encoding`, which members do not decode."),
+    ErrorCode(421, "other_cluster", "The member does not belong to the cluster in the header `Oarlock-Cluster`."),
     ErrorCode(422, "idempotency_key_reused", "The `Idempotency-Key` was used for a different request."),
     ErrorCode(
         429, "overloaded", "The member has too much work, or lacks a resource such as memory. See `Retry-After`."

@@ -31,6 +31,7 @@ class ClientStatusResponse(_Response):
     applied_index: int
     revision: int
     state_bytes: int = 0  # The size of a snapshot taken now.
+    recovered_from: str | None = None  # The previous cluster ID, if a quorum recovery used this member's data.
 
 
 class ClusterMember(_Response):

@@ -131,8 +131,12 @@ async def test_evidence_that_arrives_during_a_restore_does_not_fail_it(
         assert response.status_code == 200, response.text
 
 
-def test_commands_prefer_an_endpoint_with_a_cluster_and_warn_of_two_clusters(tmp_path: Path) -> None:
+def test_commands_prefer_an_endpoint_with_a_cluster_and_reject_two_clusters(tmp_path: Path) -> None:
     warning = "the endpoints belong to different clusters"
+
+    def is_rejected(code: int, notes: str) -> bool:
+        return code == FAILED and warning in notes
+
     commands = (
         *(("put", "key", "value"), ("lock", "name", "--", "true"), ("top", "--once"), ("usage",), ("member", "list")),
         ("snapshot", "save", str(tmp_path / "backup")),
@@ -150,7 +154,8 @@ def test_commands_prefer_an_endpoint_with_a_cluster_and_warn_of_two_clusters(tmp
 
         shell(*bootstrap(first))
         for command in commands[:-1]:  # On a busy host, a member can miss the survey's deadline.
-            wait_until(lambda command=command: warning in shell.fails(*command)[1], str(command))
+            if command[0] != "top":
+                wait_until(lambda command=command: is_rejected(*shell.fails(*command)), str(command))
         wait_until(lambda: shell("top", "--once").startswith(f"Inconsistent: {warning}"))
 
 

@@ -115,6 +115,7 @@ HTTP_ALTERNATIVES: dict[str, Sequence[Any]] = {
         *("idempotency-key: once", "idempotency-key: a b", "oarlock-fence: a-lock;1", "oarlock-fence: a-lock;2"),
         *("accept: application/json", "content-encoding: gzip", "sec-fetch-site: cross-site", "x-request-id: r"),
         *("expect: 100-continue", "connection: close", "connection: upgrade\r\nupgrade: h2c"),
+        "oarlock-cluster: other",
     ),
     "body": (None, "", '{"amount": 2}', '{"amount": []}', "{}".ljust(MAX_BODY_BYTES), "{}".ljust(MAX_BODY_BYTES + 1)),
     "chunked": (True,),
@@ -147,7 +148,8 @@ async def http_outcome(member: RunningMember, port: Port, request: bytes) -> obj
     response.headers.pop(b"connection", None)  # It depends on whether the client has closed its side yet.
     own = (b"oarlock-member", b"oarlock-leader", b"oarlock-term", b"oarlock-cluster", b"x-request-id")
     headers = {name: name in own or value for name, value in response.headers.items()}
-    return response.status, response.body, headers, summary_of(member)
+    body = response.body.replace(str(member.node.cluster_id).encode(), b"")
+    return response.status, body, headers, summary_of(member)
 
 
 @pytest.mark.parametrize("name", HTTP_REQUESTS)

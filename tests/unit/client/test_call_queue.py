@@ -11,7 +11,7 @@ from tests.unit.client.support import URLS, ok, problem
 
 from oarlock.client import AsyncClient
 from oarlock.client.aio_queue import MAX_RUNNING, CallQueue
-from oarlock.client.retries import PROBE_PATH
+from oarlock.client.retries import PROBE_PATH, STATUS_PATH
 from oarlock.machine.idempotency import uuid7_ms
 
 TIMEOUT = 10
@@ -48,6 +48,8 @@ class Member:
         self.client._pools.create = lambda: httpx.AsyncClient(transport=httpx.MockTransport(self.handle))
 
     async def handle(self, request):
+        if request.url.path == STATUS_PATH:
+            return ok({"cluster_id": "c"})
         self.paths.append(request.url.path)
         self.open += 1
         self.most_open = max(self.most_open, self.open)

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import httpx
 import pytest
+from tests.unit.client.support import World
+from tests.unit.client.support import world as world
 
 from oarlock import Error
 from oarlock.client.calls import Calls
+from oarlock.client.cluster_identity import FOLLOW_SECONDS
 from oarlock.client.live_queries import LiveQueryState
 
 
@@ -39,9 +42,14 @@ def test_only_the_latest_received_result_is_reported_before_an_error(state: Live
         next(results)
 
 
-def test_different_cluster_is_followed_with_a_warning(state: LiveQueryState, caplog: pytest.LogCaptureFixture) -> None:
+def test_different_cluster_is_followed_with_a_warning(
+    state: LiveQueryState, caplog: pytest.LogCaptureFixture, world: World
+) -> None:
     connect(state)
     assert list(state.take(b'{"result":1,"revision":5}\n')) == [1]
+    with pytest.raises(Error, match="belongs to the cluster c2"):
+        connect(state, "c2")
+    world.now += FOLLOW_SECONDS
     connect(state, "c2")
     assert list(state.take(b'{"result":0,"revision":1}\n')) == [0]
     assert "from c1 to c2" in caplog.text

@@ -21,6 +21,7 @@ def reply(step: AttemptStep, status: int = 200, leader: str = "a", **body: objec
 
 def test_query_is_sent_once_to_a_responsive_member() -> None:
     with Client(*URLS, timeout=600) as client:
+        client._calls.endpoints.cluster.adopt(dict.fromkeys(URLS, "cluster"))
         steps = client._calls.query("report", {})
         attempt = next(steps)
         assert attempt.may_be_slow
@@ -35,6 +36,7 @@ def test_query_is_sent_once_to_a_responsive_member() -> None:
 @pytest.mark.parametrize("is_silent", [False, True])
 def test_query_moves_on_from_a_silent_or_leaderless_member(is_silent: bool) -> None:
     with Client(*URLS, timeout=600) as client:
+        client._calls.endpoints.cluster.adopt(dict.fromkeys(URLS, "cluster"))
         steps = client._calls.query("report", {})
         first, probe = next(steps), steps.send(None)
         second = steps.send(None if is_silent else reply(probe, leader=""))

@@ -12,9 +12,10 @@ from oarlock.service.context import RequestContext
 from oarlock.service.types import Fence
 
 ID_LINE: Final = b"x-request-id: %s\r\n"
+CLUSTER: Final = b"oarlock-cluster"
 
 _WRITE_OPTIONS: Final = frozenset({b"if-match", b"if-none-match", b"idempotency-key", b"oarlock-fence"})
-_SINGLE: Final = _WRITE_OPTIONS | {b"last-event-id", b"authorization", b"oarlock-details"}
+_SINGLE: Final = _WRITE_OPTIONS | {b"last-event-id", b"authorization", b"oarlock-details", CLUSTER}
 _KNOWN: Final = _SINGLE | {
     b"accept",
     b"content-encoding",

@@ -77,7 +77,7 @@ class ListRoutes:
             headers.context, query, freshness, disconnect_of(request.receive)
         )
         with reader:
-            common = app.common_with_cluster(headers)  # The revision may advance before the first page is read.
+            common = app.common_headers(headers)  # The revision may advance before the first page is read.
             if head_only and (streamed or query.count_only):  # No header depends on the keys.
                 kind = _STREAMED if streamed else (JSON, NO_STORE)
                 return await _respond_head(send, [*common, *kind])

@@ -7,6 +7,7 @@ time.
 from __future__ import annotations
 
 import os
+from functools import lru_cache
 from itertools import count
 from time import perf_counter
 from typing import Final
@@ -34,7 +35,7 @@ from oarlock.api.http.fast_path import FastRequest, PreparedCall
 from oarlock.api.http.header_bytes import HeaderBytes, decode_headers
 from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.http.request_body import body_too_large, read_body
-from oarlock.api.http.request_headers import ID_LINE, NO_HEADERS, RequestHeaders, bearer_token, parse_headers
+from oarlock.api.http.request_headers import CLUSTER, ID_LINE, NO_HEADERS, RequestHeaders, bearer_token, parse_headers
 from oarlock.api.http.request_values import NO_PARAMETERS, parse_query
 from oarlock.api.limits import Limits
 from oarlock.api.routing.dispatch import Endpoint, Request
@@ -121,6 +122,8 @@ class RawApp:
             headers.context.usage = usage
             if not node.clients.is_open:
                 node.clients.check(self.kind_of(scope))
+            if CLUSTER in headers and (mismatch := self.cluster_error(headers[CLUSTER])):
+                raise mismatch
             if auth.on:
                 await self.authenticate(headers, scope.get(CERTIFICATE_NAME))
             usage.identify(headers.context.caller.name)
@@ -169,6 +172,17 @@ class RawApp:
             await reject_body(scope, receive, send, error, self.common_headers(headers))
         else:
             await respond_problem(send, error, self.common_headers(headers, error.revision))
+
+    def cluster_error(self, expected: bytes) -> ApiError | None:
+        """Returns an error if the request's header Oarlock-Cluster names a different cluster.
+
+        The error closes the connection, so that a load balancer can pick a different member for the retry.
+        """
+        cluster_id = self.node.cluster_id
+        if cluster_id is None or expected == _encode_cluster(cluster_id):
+            return None
+        detail = f"this member belongs to the cluster {cluster_id}, not to the one in Oarlock-Cluster; check the URL"
+        return ApiError("other_cluster", detail, headers=[(b"connection", b"close")])
 
     async def authenticate(self, headers: RequestHeaders, certificate_name: str | None) -> None:
         """Identifies the client, and stores it in `headers.context.caller`.
@@ -261,6 +275,8 @@ class RawApp:
                 headers = scope[HEADERS_KEY] = parse_headers(scope)
             request.headers, headers.context.usage = headers, usage
             headers.context.caller = ANONYMOUS  # A cached `headers` object may still hold an earlier request's caller.
+            if CLUSTER in headers and (mismatch := self.cluster_error(headers[CLUSTER])):
+                raise mismatch
             if usage.request_bytes > self.limits.max_body_bytes:
                 raise body_too_large(self.limits.max_body_bytes)
             if node.auth.state.on or node.auth.has_client_ca:
@@ -280,19 +296,11 @@ class RawApp:
     # -- the headers of every response ------------------------------------------------------------------------------
 
     def common_headers(self, request_headers: RequestHeaders = NO_HEADERS, revision: int = 0) -> Headers:
-        """Returns the headers for the revision, term, leader, member and request ID as a list of ASGI headers."""
+        """Returns the headers for the revision, term, leader, member, cluster and request ID as ASGI headers."""
         return decode_headers(self.common_lines(request_headers, revision))
 
-    def common_with_cluster(self, request_headers: RequestHeaders) -> Headers:
-        """Returns the common headers plus the cluster ID, for lists and streams. The ID lets a watcher detect that it
-        has reached a different cluster."""
-        return [
-            *self.common_headers(request_headers),
-            (b"oarlock-cluster", quote(self.node.cluster_id or "", safe="+").encode()),
-        ]
-
     def common_lines(self, request_headers: RequestHeaders, revision: int) -> HeaderBytes:
-        """Returns the headers for the revision, term, leader, member and request ID.
+        """Returns the headers for the revision, term, leader, member, cluster and request ID.
 
         The revision header has the higher of `revision` and this member's own revision. The `revision` argument can be
         higher after a write that this member forwarded to the leader but has not applied yet.
@@ -303,7 +311,14 @@ class RawApp:
         if position != self._position:  # All responses of a batch have the same position.
             self._position = revision, (term, leader), member = position
             self._position_lines = _POSITION_LINES % (revision, term, leader.encode(), member.encode())
+            if cluster_id := self.node.cluster_id:  # A new cluster ID comes with a new term or a new node ID.
+                self._position_lines += b"%s: %s\r\n" % (CLUSTER, _encode_cluster(cluster_id))
         return self._position_lines + (request_headers.id_line or self._id_line % next(self._request_numbers))
+
+
+@lru_cache(maxsize=16)
+def _encode_cluster(cluster_id: str) -> bytes:
+    return quote(cluster_id, safe="+").encode()
 
 
 def _unauthenticated(authorization: bytes | None, certificate_name: str | None) -> ApiError:

@@ -90,7 +90,7 @@ def open_stream(kind: type[S], app: RawApp, request: Request, accept: bytes = b"
         scope[UNTIL_CLOSED] = True  # Before the stream starts, a half-closed connection must still get a response.
         content_type = b"content-type", NDJSON if ndjson else b"text/event-stream"
         heartbeat_headers = [(HEARTBEAT, b"%d" % heartbeat)] if heartbeat else []
-        return [*app.common_with_cluster(headers), content_type, NO_STORE, UNBUFFERED, *heartbeat_headers]
+        return [*app.common_headers(headers), content_type, NO_STORE, UNBUFFERED, *heartbeat_headers]
 
     make_stream = scope.pop(STREAM_KEY, None)
     return kind(make_stream() if make_stream is not None else _NoStream(), on_start, ndjson=ndjson)

@@ -66,7 +66,7 @@ def top(
     """
     if seconds is not None and not callers:
         raise CommandError("--seconds applies only to the load by caller; add --callers", USAGE)
-    with connect(endpoint, token) as client:
+    with connect(endpoint, token, one_cluster=callers) as client:
         source = ClusterSource(client)
         if callers:
             _show_load(source, seconds or DEFAULT_SECONDS, output, once=once)

@@ -9,8 +9,9 @@ import httpx
 import msgspec
 
 from oarlock.cli.command_client import CommandClient
-from oarlock.cli.endpoint_survey import KEEP_ONE_CLUSTER, SEVERAL_CLUSTERS, describe_split, survey
+from oarlock.cli.endpoint_survey import survey
 from oarlock.client import diagnostics
+from oarlock.client.cluster_identity import KEEP_ONE_CLUSTER, SEVERAL_CLUSTERS, describe_split
 from oarlock.cluster.problems import MEMBER_DATA_LOST
 from oarlock.errors import CallError
 from oarlock.wire.admin_models import State

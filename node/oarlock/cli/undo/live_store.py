@@ -11,7 +11,6 @@ from urllib.parse import unquote, urlencode
 import httpx
 
 from oarlock.cli.command_client import CommandClient
-from oarlock.cli.output import CommandError
 from oarlock.cli.progress import progress_notes
 from oarlock.cli.undo.differences import Difference, Version
 from oarlock.client.calls import JSON
@@ -103,10 +102,7 @@ class LiveStore:
     def _get(self, path: str, **query: bytes | str | int) -> Any:
         response = self._client.read(f"{path}?{urlencode(query)}" if query else path)
         body = _json(response, write=False)
-        cluster_id = unquote(response.headers.get("oarlock-cluster", ""))
-        self.cluster_id = self.cluster_id or cluster_id
-        if cluster_id not in ("", self.cluster_id):
-            raise CommandError("the endpoints belong to different clusters, or the cluster has just been restored")
+        self.cluster_id = self.cluster_id or unquote(response.headers.get("oarlock-cluster", ""))
         return body
 
 
