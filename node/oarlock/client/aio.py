@@ -81,7 +81,7 @@ class AsyncClient:
     ) -> None:
         """Creates a client. No connection is opened before the first call."""
         self._credentials = source = Credentials(endpoints, credentials, token, ca_file, cert_file, key_file)
-        self._calls = Calls(source.urls, timeout)
+        self._calls = Calls(source.urls, timeout, surveys=True)
         self._pools = Pools[httpx.AsyncBaseTransport](lambda: AsyncTransport(source))
         self._background: set[asyncio.Task[Any]] = set()  # releases and abandoned attempts, for which `close` waits
         self._queues: dict[asyncio.AbstractEventLoop, CallQueue] = {}  # only for loops with running calls
@@ -454,8 +454,7 @@ class Transaction:
         """
         draft = self.draft
         if not draft.known(key):
-            steps = self._client._calls.get_with_revision(key, draft.revision)
-            draft.read[key], draft.revision = await self._client._run_queued(steps)
+            await self._client._run_queued(self._client._calls.read_into(draft, key))
         text = draft.text(key)
         return default if text is None else text
 
