@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from datetime import datetime, timedelta
+from types import MappingProxyType
 from typing import Any, Literal, TypeAlias
 
 from oarlock.base.delays import delay_seconds
@@ -142,6 +143,16 @@ class Canceled(Error):
 
     code = "canceled"
     status = 499
+
+
+class BulkError(Error):
+    """Some writes of `put_many` or `delete_many` failed. All other writes were applied.
+
+    `failures` maps each failed key to its `Error`, which has its own `outcome`. This error has the code of the first
+    failure. Its outcome is `not_applied` only if no write was applied.
+    """
+
+    failures: Mapping[str, Error] = MappingProxyType({})
 
 
 class CallError(Exception):

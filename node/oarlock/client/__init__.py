@@ -10,7 +10,8 @@
         store.do(Bank.transfer, "ann", "bob", 5)                                 # a custom state machine's command
 
 `AsyncClient` has the same methods for asyncio. Both clients behave the same, because they only perform the requests and
-pauses that the generators of `Calls` and `Retrier` yield. A failed call raises `oarlock.Error`.
+pauses that the generators of `Calls` and `Retrier` yield. A failed call raises `oarlock.Error`. Calls that overlap
+share a request: see `lanes.py` for the timing, and `batches.py` for the rules.
 
 Invariants:
 * A write is retried on other members until the timeout expires. All attempts carry the same idempotency key, so the
@@ -23,10 +24,11 @@ from typing import TYPE_CHECKING
 
 from oarlock.client.calls import uuid7
 from oarlock.client.cancellation import Cancellation
+from oarlock.client.pages import KeyInfo, KeyInfoListing
 from oarlock.client.responses import Change, Item, Listing, error_of
 from oarlock.client.sync import Client, Lease, Lock, Term, Transaction
 from oarlock.client.waiting import AsyncWaiting, Waiting
-from oarlock.errors import Canceled, Compacted, Conflict, Error, Held, Lost, MachineError, NotYet, Rejected
+from oarlock.errors import BulkError, Canceled, Compacted, Conflict, Error, Held, Lost, MachineError, NotYet, Rejected
 
 if TYPE_CHECKING:
     from oarlock.client.aio import AsyncClient
@@ -52,6 +54,7 @@ __all__ = [
     "AsyncTerm",
     "AsyncTransaction",
     "AsyncWaiting",
+    "BulkError",
     "Canceled",
     "Cancellation",
     "Change",
@@ -61,6 +64,8 @@ __all__ = [
     "Error",
     "Held",
     "Item",
+    "KeyInfo",
+    "KeyInfoListing",
     "Lease",
     "Listing",
     "Lock",

@@ -3,23 +3,29 @@
 from __future__ import annotations
 
 import asyncio
+import builtins
 import contextlib
 import functools
 import os
-from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from types import TracebackType
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar, overload
+from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar, overload
 
 import httpx
 
+from oarlock.client import operations
+from oarlock.client.aio_lanes import AsyncLanes, AsyncTurn
 from oarlock.client.aio_leases import Lease, Lock, Term
-from oarlock.client.aio_queue import CallQueue
 from oarlock.client.aio_steps import cancellable, interrupted_by, perform
+from oarlock.client.batches import BatchSupport
+from oarlock.client.bulk import Bulk
 from oarlock.client.calls import TIMEOUT_SECONDS, Calls, FenceSource, conditions
 from oarlock.client.cancellation import Cancellation, check_type
 from oarlock.client.credentials import Credentials
 from oarlock.client.lease_lifecycle import INTERRUPTED_SECONDS
 from oarlock.client.live_queries import LiveQueryState
+from oarlock.client.operations import Call
+from oarlock.client.pages import KeyInfoListing
 from oarlock.client.pools import Pools, inherited
 from oarlock.client.responses import Change, Item, Listing
 from oarlock.client.retries import Steps
@@ -46,9 +52,13 @@ class AsyncClient:
 
     This class has the same methods as `Client`. Each process and event loop gets its own connections.
 
-    Up to 16 calls run concurrently, and further calls wait in a queue. Leases, locks, elections, watches and `waiting`
-    bypass the queue. A call's timeout starts when it leaves the queue. During an outage, a queued call fails within
-    twice the timeout. If it was never sent, its error has the code `unreachable` and the outcome `not_applied`.
+    Overlapping calls of `get`, `put`, `delete` and `increment` share requests, and each call keeps its own result and
+    error. Reads, writes and other calls each have up to 16 running requests, and further calls wait in a queue. Leases,
+    locks, elections, watches and `waiting` bypass the queues. A call's timeout starts when it leaves its queue. During
+    an outage, a queued call fails within twice the timeout. If it was never sent, its error has the code `unreachable`
+    and the outcome `not_applied`.
+
+    A call that is canceled in the queue is never sent. A write that is canceled later may still be applied.
 
     The constructor takes these arguments:
 
@@ -82,9 +92,11 @@ class AsyncClient:
         """Creates a client. No connection is opened before the first call."""
         self._credentials = source = Credentials(endpoints, credentials, token, ca_file, cert_file, key_file)
         self._calls = Calls(source.urls, timeout, surveys=True)
+        self._support = BatchSupport()
+        self._bulk = Bulk(self._calls, self._support)
         self._pools = Pools[httpx.AsyncBaseTransport](lambda: AsyncTransport(source))
         self._background: set[asyncio.Task[Any]] = set()  # releases and abandoned attempts, for which `close` waits
-        self._queues: dict[asyncio.AbstractEventLoop, CallQueue] = {}  # only for loops with running calls
+        self._lanes_by_loop: dict[tuple[int, asyncio.AbstractEventLoop], AsyncLanes] = {}  # The key also has the PID.
 
     async def __aenter__(self) -> Self:
         return self
@@ -133,7 +145,9 @@ class AsyncClient:
         `with` block of a `Lease`, `Lock` or `Term` before you pass it. Otherwise, the call raises `ValueError` (for
         `lease`) or `TypeError` (for `fence`).
         """
-        return await self._run_queued(self._calls.put(key, value, lease_id(lease), ttl, if_revision, fence_of(fence)))
+        return await self._call(
+            operations.put(self._calls, key, value, lease_id(lease), ttl, if_revision, fence_of(fence))
+        )
 
     async def get(self, key: str, *, revision: int | None = None) -> Item | None:
         """Reads a key, and returns None if it does not exist. The read is linearizable.
@@ -141,7 +155,7 @@ class AsyncClient:
         With `revision`, returns the key as it was at that revision, or raises `Compacted` if the revision has been
         compacted.
         """
-        return await self._run_queued(self._calls.get(key, revision))
+        return await self._call(operations.get(self._calls, key, revision))
 
     async def delete(self, key: str, *, if_revision: int | None = None, fence: FenceSource | None = None) -> bool:
         """Deletes a key. Returns True if it was deleted, and False if it did not exist.
@@ -149,7 +163,7 @@ class AsyncClient:
         With `if_revision`, raises `Conflict` unless the key was last modified at that revision. `fence` takes a held
         `Lock` or `Term`. If that lock or leadership is no longer held, the call raises `Lost`.
         """
-        return await self._run_queued(self._calls.delete(key, if_revision, fence_of(fence)))
+        return await self._call(operations.delete(self._calls, key, if_revision, fence_of(fence)))
 
     async def delete_prefix(self, prefix: str, *, fence: FenceSource | None = None) -> int:
         """Atomically deletes all keys that start with `prefix`, and returns how many were deleted.
@@ -159,13 +173,75 @@ class AsyncClient:
         """
         return await self._run_queued(self._calls.delete_below(prefix, fence_of(fence)))
 
-    async def list(self, prefix: str = "", *, revision: int | None = None) -> Listing:
+    async def increment(
+        self, key: str, by: int = 1, *, ttl: float | None = None, fence: FenceSource | None = None
+    ) -> int:
+        """Atomically adds `by` to a key's value, and returns the sum. Concurrent increments never conflict.
+
+        The value is a signed 64-bit integer in decimal, and a missing key counts as 0. `ttl` applies only if this call
+        creates the key. An existing key keeps its lease or TTL. `fence` works as for `put`.
+
+        Raises `Error` with the code `not_an_integer` or `integer_overflow`, and leaves the value unchanged, if the
+        value or the sum is not such an integer.
+        """
+        return await self._call(operations.increment(self._calls, key, by, ttl, fence_of(fence)))
+
+    async def get_many(self, keys: Iterable[str]) -> builtins.list[Item | None]:
+        """Reads any number of keys at one revision, and returns their items in order, with None for a missing key.
+
+        The read is linearizable. The client's timeout applies to each batch of up to 1,000 keys. Raises `Compacted` if
+        the revision is compacted before the last batch has been read.
+        """
+        return await self._run_queued(self._bulk.get(keys))
+
+    async def put_many(
+        self,
+        items: Mapping[str, str | bytes],
+        *,
+        lease: Lease | str | None = None,
+        ttl: float | None = None,
+        fence: FenceSource | None = None,
+    ) -> int:
+        """Writes any number of keys in order, and returns the revision of the last write, or 0 if there is none.
+
+        The writes are not atomic, and each has its own revision. `lease`, `ttl` and `fence` apply to each write, as in
+        `put`. The client's timeout applies to each batch of up to 1,000 keys.
+
+        Raises `BulkError` if any write fails. A rejected key does not affect the others. After an outage, or the loss
+        of the lease or the fence, the remaining keys are not sent, and count as failed.
+        """
+        return await self._run_queued(self._bulk.put(items, lease_id(lease), ttl, fence_of(fence)))
+
+    async def delete_many(self, keys: Iterable[str], *, fence: FenceSource | None = None) -> int:
+        """Deletes any number of keys, and returns how many of them existed. It otherwise works like `put_many`."""
+        return await self._run_queued(self._bulk.delete(keys, fence_of(fence)))
+
+    @overload
+    async def list(
+        self, prefix: str = "", *, revision: int | None = None, keys_only: Literal[False] = False
+    ) -> Listing: ...
+    @overload
+    async def list(
+        self, prefix: str = "", *, revision: int | None = None, keys_only: Literal[True]
+    ) -> KeyInfoListing: ...
+    @overload
+    async def list(
+        self, prefix: str = "", *, revision: int | None = None, keys_only: bool
+    ) -> Listing | KeyInfoListing: ...
+    async def list(
+        self, prefix: str = "", *, revision: int | None = None, keys_only: bool = False
+    ) -> Listing | KeyInfoListing:
         """Returns all keys that start with `prefix`, with their values, in the byte order of the keys.
 
         All items are read at `revision`, which defaults to the current revision. The list has that revision in its
         attribute `revision`. The client's timeout applies to each page of up to 1,000 keys. Raises `Compacted` if the
         revision is compacted before the last page has been read.
+
+        With `keys_only`, the values are not transferred, and each key is a `KeyInfo`, which has no value.
         """
+        if keys_only:
+            keys, listed_at, _ = await self._run_queued(self._calls.key_infos(prefix, revision))
+            return KeyInfoListing(keys, listed_at)
         listing = await self._run_queued(self._calls.listing(prefix, revision))
         return Listing(listing.items, listing.revision)
 
@@ -288,6 +364,9 @@ class AsyncClient:
         `work` must therefore have no other side effects. A transaction that writes is limited to 128 written keys and
         128 read keys, or to the members' `--max-txn-ops`. A read-only transaction can read any number of keys.
 
+        After a conflict, this client's transactions on the same keys take turns, each for at most a second. After
+        further conflicts, a transaction also pauses for up to half a second.
+
         `fence` takes a `Lock` or a `Term`, as in `transaction(work, fence=lock)` or `@transaction(fence=lock)`. If it
         is no longer held at the commit, the call writes nothing and raises `Lost`, even if `work` has only read.
         """
@@ -297,11 +376,16 @@ class AsyncClient:
         @functools.wraps(work)
         async def committed(*arguments: Any, **named: Any) -> Any:
             fence_headers = conditions(None, fence_of(fence))
-            while True:
-                transaction = Transaction(self)
-                result = await work(transaction, *arguments, **named)
-                if await self._run_queued(self._calls.commit(transaction.draft, fence_headers)):
-                    return result
+            with AsyncTurn(self._lanes().turns) as turn:
+                while True:
+                    transaction = Transaction(self)
+                    result = await work(transaction, *arguments, **named)
+                    for seconds in turn.before_commit(transaction.draft):
+                        await turn.wait(seconds)
+                    if await self._run_queued(self._calls.commit(transaction.draft, fence_headers)):
+                        return result
+                    for seconds in turn.after_conflict(transaction.draft):
+                        await turn.wait(seconds)
 
         return committed
 
@@ -411,17 +495,21 @@ class AsyncClient:
         async with interrupted_by(cancel):
             return await perform(steps, self._pools, self._background, self._pools.check_open)
 
-    async def _run_queued(self, steps: Steps[T]) -> T:
+    def _run_queued(self, steps: Steps[T]) -> Awaitable[T]:
+        return self._call(Call(lambda: steps))
+
+    def _call(self, call: Call[T]) -> Awaitable[T]:
         self._pools.check_open()
-        loop = asyncio.get_running_loop()
-        queue = self._queues[loop] = self._queues.get(loop) or CallQueue(self._calls.timeout)
-        try:
-            async with queue.slot():
-                with contextlib.closing(queue.observe(steps)) as observed:
-                    return await self.run(observed)
-        finally:
-            if not queue.running and self._queues.get(loop) is queue:
-                del self._queues[loop]
+        return self._lanes().run(call)
+
+    def _lanes(self) -> AsyncLanes:
+        key = os.getpid(), asyncio.get_running_loop()
+        if (lanes := self._lanes_by_loop.get(key)) is None:
+            for pid, loop in self._lanes_by_loop.copy():  # A forked child keeps what it has inherited (`pools.py`).
+                if pid == key[0] and loop.is_closed():
+                    self._lanes_by_loop.pop((pid, loop), None)
+            lanes = self._lanes_by_loop[key] = AsyncLanes(self._calls, self._support, self._pools, self._background)
+        return lanes
 
     async def _run_even_if_closed(self, steps: Steps[T]) -> T:
         return await perform(steps, self._pools, self._background, lambda: None)
@@ -454,7 +542,7 @@ class Transaction:
         """
         draft = self.draft
         if not draft.known(key):
-            await self._client._run_queued(self._client._calls.read_into(draft, key))
+            await self._client._call(operations.read_into(self._client._calls, draft, key))
         text = draft.text(key)
         return default if text is None else text
 

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from functools import cached_property
 from math import inf
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 import httpx
 
@@ -23,7 +23,17 @@ from oarlock.client.encoding import (
     to_json,
 )
 from oarlock.client.endpoints import Endpoints
-from oarlock.client.responses import Item, check_response, item_in, item_of, result_of, text_in, was_found
+from oarlock.client.pages import KeyInfo, Page, items_of, key_infos_of, page_of
+from oarlock.client.responses import (
+    Item,
+    check_response,
+    error_of,
+    is_from_member,
+    item_of,
+    result_of,
+    text_in,
+    was_found,
+)
 from oarlock.client.retries import (
     QUICK_SECONDS,
     Retrier,
@@ -36,11 +46,13 @@ from oarlock.client.retries import (
 )
 from oarlock.client.txn_buffer import TxnBuffer
 from oarlock.client.typed_calls import Method, encode_call
-from oarlock.errors import Error, Lost
+from oarlock.errors import Error, Lost, Outcome
 
 __all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "FenceSource", "KeyListing", "LockEntry", "uuid7"]
 
 log = logging.getLogger("oarlock.client")
+
+T = TypeVar("T")
 
 TIMEOUT_SECONDS = 10.0
 # A keepalive or a release gets this many attempts per TTL, so that it reaches a healthy member before the lease
@@ -94,25 +106,42 @@ class Calls:
         ttl: float | None,
         if_revision: int | None,
         fence: FenceSource | None,
+        timeout: float | None = None,
     ) -> Steps[int]:
         parameters = {"lease": lease} if lease else {}
         if ttl is not None:
             parameters["ttl_seconds"] = str(ttl)
         headers = conditions(if_revision, fence)
         response = yield from self.send(
-            "PUT", key_path(key, parameters), to_bytes(value), headers, write=WriteIdentity()
+            "PUT", key_path(key, parameters), to_bytes(value), headers, write=WriteIdentity(), timeout=timeout
         )
         revision: int = check_response(response).json()["revision"]
         return revision
 
-    def get(self, key: str, revision: int | None) -> Steps[Item | None]:
-        return item_of(key, (yield from self.send("GET", key_path(key, _revision_parameters(revision)))))
+    def get(self, key: str, revision: int | None, timeout: float | None = None) -> Steps[Item | None]:
+        path = key_path(key, _revision_parameters(revision))
+        return item_of(key, (yield from self.send("GET", path, timeout=timeout)))
 
-    def delete(self, key: str, if_revision: int | None, fence: FenceSource | None) -> Steps[bool]:
+    def delete(
+        self, key: str, if_revision: int | None, fence: FenceSource | None, timeout: float | None = None
+    ) -> Steps[bool]:
         response = yield from self.send(
-            "DELETE", key_path(key), b"", conditions(if_revision, fence), write=WriteIdentity()
+            "DELETE", key_path(key), b"", conditions(if_revision, fence), write=WriteIdentity(), timeout=timeout
         )
         return was_found(response, "key_not_found")
+
+    def increment(
+        self, key: str, by: int, ttl: float | None, fence: FenceSource | None, timeout: float | None = None
+    ) -> Steps[int]:
+        body = to_json({"key_b64": to_bytes(key), "by": by} | ({} if ttl is None else {"ttl_seconds": ttl}))
+        headers = JSON | conditions(None, fence)
+        response = yield from self.send("POST", "/v1/increment", body, headers, write=WriteIdentity(), timeout=timeout)
+        if response.status_code == 404 and is_from_member(response) and error_of(response).code == "no_such_route":
+            reason = "the member cannot increment keys; upgrade the cluster, and check that it runs the key-value store"
+            outcome: Outcome = "unknown" if is_undecided(response) else "not_applied"
+            raise Error(reason, code="no_such_route", outcome=outcome, status=404)
+        value: int = check_response(response).json()["value"]
+        return value
 
     def delete_below(self, prefix: str, fence: FenceSource | None) -> Steps[int]:
         path = "/v1/kv" + query_of({"prefix": prefix} if to_bytes(prefix) else {"all": "true"})
@@ -122,26 +151,36 @@ class Calls:
 
     def listing(self, prefix: str, revision: int | None = None, *, only_first: bool = False) -> Steps[KeyListing]:
         """Reads the keys that start with a prefix, at one revision. The timeout applies to each page separately."""
-        items: list[Item] = []
-        path = "/v1/kv" + query_of(
-            {"prefix": prefix, **_revision_parameters(revision), **({"limit": "1"} if only_first else {})}
-        )
-        cluster = ""
+        parameters = {"prefix": prefix, **_revision_parameters(revision), **({"limit": "1"} if only_first else {})}
+        return KeyListing(*(yield from self._pages(parameters, items_of, only_first=only_first)))
+
+    def key_infos(self, prefix: str, revision: int | None) -> Steps[tuple[list[KeyInfo], int, str]]:
+        """Works like `listing`, but reads no values."""
+        return self._pages({"prefix": prefix, "keys_only": "true", **_revision_parameters(revision)}, key_infos_of)
+
+    def _pages(
+        self, parameters: dict[str, str], convert: Callable[[Page], list[T]], *, only_first: bool = False
+    ) -> Steps[tuple[list[T], int, str]]:
+        items: list[T] = []
+        path, cluster = "/v1/kv" + query_of(parameters), ""
         while True:
             response = check_response((yield from self.send("GET", path, b"", only_in(cluster))))
-            body, cluster = response.json(), response.headers.get(CLUSTER_HEADER, "")
-            items += map(item_in, body["items"])
-            path = body.get("next", "")
+            page, cluster = page_of(response), response.headers.get(CLUSTER_HEADER, "")
+            items += convert(page)
+            path = page.next
             if only_first or not path:
-                return KeyListing(items, body["revision"], cluster)
+                return items, page.revision, cluster
 
-    def read_into(self, draft: TxnBuffer, key: str) -> Steps[None]:
+    def read_into(self, draft: TxnBuffer, key: str, timeout: float | None = None) -> Steps[None]:
         """Reads a key for a transaction. The first read determines the revision and the cluster of the others."""
-        path = key_path(key, _revision_parameters(draft.revision))
-        response = yield from self.send("GET", path, b"", only_in(draft.cluster))
-        draft.read[key] = item_of(key, response)
-        draft.revision = draft.revision or int(response.headers["oarlock-revision"])
-        draft.cluster = draft.cluster or response.headers.get(CLUSTER_HEADER, "")
+        while draft.revision != 0:
+            revision = draft.revision
+            path = key_path(key, _revision_parameters(revision))
+            response = yield from self.send("GET", path, b"", only_in(draft.cluster), timeout=timeout)
+            item, cluster = item_of(key, response), response.headers.get(CLUSTER_HEADER, "")
+            if draft.record_read(key, item, revision or int(response.headers["oarlock-revision"]), cluster):
+                return
+        draft.read[key] = None  # The store is empty at revision 0, which a request cannot name.
 
     def transact(self, body: dict[str, Any] | bytes, headers: dict[str, str] | None = None) -> Steps[dict[str, Any]]:
         """Sends a transaction to `/v1/txn`, and returns the decoded response.

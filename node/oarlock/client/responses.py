@@ -135,13 +135,6 @@ def item_of(key: str, response: httpx.Response) -> Item | None:
     return Item(key, response.content, revision, version, headers.get("oarlock-lease", ""))
 
 
-def item_in(envelope: dict[str, Any]) -> Item:
-    """Decodes an item from the JSON of a list or a transaction response."""
-    key = text_in(envelope, "key")
-    value = _bytes(envelope, "value")
-    return Item(key, value, envelope["mod_revision"], envelope["version"], envelope.get("lease", ""))
-
-
 def change_in(event: dict[str, Any]) -> Change:
     """Decodes a watch event."""
     key = text_in(event, "key")

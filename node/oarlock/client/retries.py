@@ -73,7 +73,7 @@ MAX_KEYS = 3  # for one write
 HEARTBEAT_SECONDS = 1
 """The interval at which a member is asked to send heartbeats while a watch is idle or a lock request is waiting."""
 
-_BEFORE_THE_LOG = (401, 403, 507)
+BEFORE_THE_LOG = (401, 403, 507)
 """The HTTP statuses with which a member rejects a write before it looks up the write's idempotency key.
 
 Such a status therefore does not reveal whether another attempt of the write was applied.
@@ -238,6 +238,7 @@ class Retrier:
         timeout: float | None = None,
         is_waiting_command: bool = False,
         may_be_slow: bool = False,
+        is_final: Callable[[Error], bool] | None = None,
     ) -> Steps[httpx.Response]:
         """Sends a request with retries, and returns a member's response, which may be an error response.
 
@@ -247,7 +248,8 @@ class Retrier:
         may delay its response on purpose, as it does for a lock request. After that delay, the client waits at most
         `longest` more seconds before it starts the next attempt. `timeout` replaces the client's timeout. Pass
         `is_waiting_command=True` for a command that the member keeps pending after it has raised `NotYet`. Such
-        a command can take effect at any time until its connection is closed.
+        a command can take effect at any time until its connection is closed. `is_final` selects further error
+        responses that are returned instead of being retried.
 
         If `headers` name a cluster (`only_in`) that has been replaced, a GET raises Compacted, and any other request
         raises Lost. The code is then `cluster_changed`.
@@ -265,7 +267,7 @@ class Retrier:
         if not callable(content):
             attempt_seconds = max(attempt_seconds, min(len(content) / UPLOAD_BYTES_PER_SECOND, timeout / 2))
         prompt_seconds = PROMPT_SECONDS + (wait if is_waiting_command else 0.0)
-        call, pause = _Call(self, write, attempt_seconds, prompt_seconds), FIRST_PAUSE_SECONDS
+        call, pause = _Call(self, write, attempt_seconds, prompt_seconds, is_final), FIRST_PAUSE_SECONDS
         reply: AttemptResult | None = None
         while True:
             for url in call.next_round():
@@ -308,8 +310,14 @@ class _Call:
     """Tracks the attempts of one request: which are still in flight, and the latest error of each endpoint."""
 
     def __init__(
-        self, retrier: Retrier, write: WriteIdentity | None, attempt_seconds: float, prompt_seconds: float
+        self,
+        retrier: Retrier,
+        write: WriteIdentity | None,
+        attempt_seconds: float,
+        prompt_seconds: float,
+        is_final: Callable[[Error], bool] | None,
     ) -> None:
+        self._is_final_error = is_final
         self._endpoints, self._write, self.attempt_seconds = retrier.endpoints, write, attempt_seconds
         self._key_clock, self._prompt_seconds, self._keys = retrier.key_clock, prompt_seconds, 1
         # Maps the id() of a request to the request, its endpoint, its start time and `Endpoints.urls` at that time.
@@ -367,7 +375,7 @@ class _Call:
     def ended(self, reply: AttemptResult) -> httpx.Response | None:
         """Records that an attempt has ended. Returns its response, or None if the request should be retried.
 
-        Raises Error if a write gets one of the statuses in `_BEFORE_THE_LOG`. The member has then rejected the write
+        Raises Error if a write gets one of the statuses in `BEFORE_THE_LOG`. The member has then rejected the write
         without looking up its idempotency key, so the response does not show whether an earlier attempt was applied.
         """
         _, url, started_at, urls = self.open.pop(id(reply.request))
@@ -386,7 +394,7 @@ class _Call:
         elif self._is_final(url, result):
             self._endpoints.responded(url, result.headers)
             result.extensions["definitive"] = True
-            if self._write and result.status_code in _BEFORE_THE_LOG:
+            if self._write and result.status_code in BEFORE_THE_LOG:
                 self._update_write()
                 raise self.with_outcome(error_of(result))
             result.extensions["sent_at"] = started_at
@@ -430,6 +438,8 @@ class _Call:
         if response.is_success:
             return is_from_member(response)
         error = error_of(response)
+        if self._is_final_error is not None and self._is_final_error(error):
+            return True
         if is_wrong_address(error):  # if the address is known to be right, the cluster really lacks this route
             return is_members_error(error) and (is_from_member(response) or self._endpoints.is_member(url))
         return not is_temporary(error)

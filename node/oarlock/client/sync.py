@@ -2,23 +2,30 @@
 
 from __future__ import annotations
 
+import builtins
 import contextlib
 import functools
 import os
 import threading
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar, overload
+from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar, overload
 
 import httpx
 
+from oarlock.client import operations
+from oarlock.client.batches import BatchSupport
+from oarlock.client.bulk import Bulk
 from oarlock.client.calls import TIMEOUT_SECONDS, Calls, FenceSource, conditions
 from oarlock.client.cancellation import Cancellation, check_type, raise_if_canceled
 from oarlock.client.credentials import Credentials
 from oarlock.client.live_queries import LiveQueryState
+from oarlock.client.operations import Call
+from oarlock.client.pages import KeyInfoListing
 from oarlock.client.pools import Pools, inherited
 from oarlock.client.responses import Change, Item, Listing
 from oarlock.client.retries import Steps
+from oarlock.client.sync_lanes import ThreadLanes, ThreadTurn
 from oarlock.client.sync_leases import Lease, Lock, Term, finish_releases
 from oarlock.client.sync_steps import StepExecutor, interrupted_by
 from oarlock.client.transports import Transport
@@ -42,7 +49,9 @@ class Client:
     raise `Error`. The error's `outcome` is `not_applied` if nothing was changed, and `unknown` if the write may have
     been applied.
 
-    Threads may share a client. A forked child may use it too, and gets its own connections.
+    Threads may share a client. Their overlapping calls of `get`, `put`, `delete` and `increment` then share requests,
+    as in `AsyncClient`, except for the calls of the main thread. A forked child may use the client too, and gets its
+    own connections.
 
     The constructor takes these arguments:
 
@@ -76,8 +85,11 @@ class Client:
         """Creates a client. No connection is opened before the first call."""
         self._credentials = source = Credentials(endpoints, credentials, token, ca_file, cert_file, key_file)
         self._calls = Calls(source.urls, timeout, surveys=True)
+        self._support = BatchSupport()
+        self._bulk = Bulk(self._calls, self._support)
         self._pools = Pools[httpx.BaseTransport](lambda: Transport(source))
         self._performer = StepExecutor(self._pools)
+        self._lanes_by_pid: dict[int, ThreadLanes] = {}
 
     def __enter__(self) -> Self:
         return self
@@ -125,7 +137,7 @@ class Client:
         `with` block of a `Lease`, `Lock` or `Term` before you pass it. Otherwise, the call raises `ValueError` (for
         `lease`) or `TypeError` (for `fence`).
         """
-        return self.run(self._calls.put(key, value, lease_id(lease), ttl, if_revision, fence_of(fence)))
+        return self._call(operations.put(self._calls, key, value, lease_id(lease), ttl, if_revision, fence_of(fence)))
 
     def get(self, key: str, *, revision: int | None = None) -> Item | None:
         """Reads a key, and returns None if it does not exist. The read is linearizable.
@@ -133,7 +145,7 @@ class Client:
         With `revision`, returns the key as it was at that revision, or raises `Compacted` if the revision has been
         compacted.
         """
-        return self.run(self._calls.get(key, revision))
+        return self._call(operations.get(self._calls, key, revision))
 
     def delete(self, key: str, *, if_revision: int | None = None, fence: FenceSource | None = None) -> bool:
         """Deletes a key. Returns True if it was deleted, and False if it did not exist.
@@ -141,7 +153,7 @@ class Client:
         With `if_revision`, raises `Conflict` unless the key was last modified at that revision. `fence` takes a held
         `Lock` or `Term`. If that lock or leadership is no longer held, the call raises `Lost`.
         """
-        return self.run(self._calls.delete(key, if_revision, fence_of(fence)))
+        return self._call(operations.delete(self._calls, key, if_revision, fence_of(fence)))
 
     def delete_prefix(self, prefix: str, *, fence: FenceSource | None = None) -> int:
         """Atomically deletes all keys that start with `prefix`, and returns how many were deleted.
@@ -151,13 +163,67 @@ class Client:
         """
         return self.run(self._calls.delete_below(prefix, fence_of(fence)))
 
-    def list(self, prefix: str = "", *, revision: int | None = None) -> Listing:
+    def increment(self, key: str, by: int = 1, *, ttl: float | None = None, fence: FenceSource | None = None) -> int:
+        """Atomically adds `by` to a key's value, and returns the sum. Concurrent increments never conflict.
+
+        The value is a signed 64-bit integer in decimal, and a missing key counts as 0. `ttl` applies only if this call
+        creates the key. An existing key keeps its lease or TTL. `fence` works as for `put`.
+
+        Raises `Error` with the code `not_an_integer` or `integer_overflow`, and leaves the value unchanged, if the
+        value or the sum is not such an integer.
+        """
+        return self._call(operations.increment(self._calls, key, by, ttl, fence_of(fence)))
+
+    def get_many(self, keys: Iterable[str]) -> builtins.list[Item | None]:
+        """Reads any number of keys at one revision, and returns their items in order, with None for a missing key.
+
+        The read is linearizable. The client's timeout applies to each batch of up to 1,000 keys. Raises `Compacted` if
+        the revision is compacted before the last batch has been read.
+        """
+        return self.run(self._bulk.get(keys))
+
+    def put_many(
+        self,
+        items: Mapping[str, str | bytes],
+        *,
+        lease: Lease | str | None = None,
+        ttl: float | None = None,
+        fence: FenceSource | None = None,
+    ) -> int:
+        """Writes any number of keys in order, and returns the revision of the last write, or 0 if there is none.
+
+        The writes are not atomic, and each has its own revision. `lease`, `ttl` and `fence` apply to each write, as in
+        `put`. The client's timeout applies to each batch of up to 1,000 keys.
+
+        Raises `BulkError` if any write fails. A rejected key does not affect the others. After an outage, or the loss
+        of the lease or the fence, the remaining keys are not sent, and count as failed.
+        """
+        return self.run(self._bulk.put(items, lease_id(lease), ttl, fence_of(fence)))
+
+    def delete_many(self, keys: Iterable[str], *, fence: FenceSource | None = None) -> int:
+        """Deletes any number of keys, and returns how many of them existed. It otherwise works like `put_many`."""
+        return self.run(self._bulk.delete(keys, fence_of(fence)))
+
+    @overload
+    def list(self, prefix: str = "", *, revision: int | None = None, keys_only: Literal[False] = False) -> Listing: ...
+    @overload
+    def list(self, prefix: str = "", *, revision: int | None = None, keys_only: Literal[True]) -> KeyInfoListing: ...
+    @overload
+    def list(self, prefix: str = "", *, revision: int | None = None, keys_only: bool) -> Listing | KeyInfoListing: ...
+    def list(
+        self, prefix: str = "", *, revision: int | None = None, keys_only: bool = False
+    ) -> Listing | KeyInfoListing:
         """Returns all keys that start with `prefix`, with their values, in the byte order of the keys.
 
         All items are read at `revision`, which defaults to the current revision. The list has that revision in its
         attribute `revision`. The client's timeout applies to each page of up to 1,000 keys. Raises `Compacted` if the
         revision is compacted before the last page has been read.
+
+        With `keys_only`, the values are not transferred, and each key is a `KeyInfo`, which has no value.
         """
+        if keys_only:
+            keys, listed_at, _ = self.run(self._calls.key_infos(prefix, revision))
+            return KeyInfoListing(keys, listed_at)
         listing = self.run(self._calls.listing(prefix, revision))
         return Listing(listing.items, listing.revision)
 
@@ -275,6 +341,9 @@ class Client:
         `work` must therefore have no other side effects. A transaction that writes is limited to 128 written keys and
         128 read keys, or to the members' `--max-txn-ops`. A read-only transaction can read any number of keys.
 
+        After a conflict, this client's transactions on the same keys take turns, each for at most a second. After
+        further conflicts, a transaction also pauses for up to half a second.
+
         `fence` takes a `Lock` or a `Term`, as in `transaction(work, fence=lock)` or `@transaction(fence=lock)`. If it
         is no longer held at the commit, the call writes nothing and raises `Lost`, even if `work` has only read.
         """
@@ -284,11 +353,16 @@ class Client:
         @functools.wraps(work)
         def committed(*arguments: Any, **named: Any) -> Any:
             fence_headers = conditions(None, fence_of(fence))
-            while True:
-                transaction = Transaction(self)
-                result = work(transaction, *arguments, **named)
-                if self.run(self._calls.commit(transaction.draft, fence_headers)):
-                    return result
+            with ThreadTurn(self._lanes().turns) as turn:
+                while True:
+                    transaction = Transaction(self)
+                    result = work(transaction, *arguments, **named)
+                    for seconds in turn.before_commit(transaction.draft):
+                        turn.wait(seconds)
+                    if self.run(self._calls.commit(transaction.draft, fence_headers)):
+                        return result
+                    for seconds in turn.after_conflict(transaction.draft):
+                        turn.wait(seconds)
 
         return committed
 
@@ -397,6 +471,15 @@ class Client:
         """
         return self._performer.run(steps, self._pools.check_open, cancel)
 
+    def _call(self, call: Call[T]) -> T:
+        return self._lanes().run(call, self.run)
+
+    def _lanes(self) -> ThreadLanes:
+        """A forked child must not send its parent's calls, and may have inherited a locked mutex."""
+        if (lanes := self._lanes_by_pid.get(pid := os.getpid())) is None:
+            lanes = self._lanes_by_pid.setdefault(pid, ThreadLanes(self._calls, self._support))
+        return lanes
+
     def _run_even_if_closed(self, steps: Steps[T]) -> T:
         return self._performer.run(steps, lambda: None)
 
@@ -428,7 +511,7 @@ class Transaction:
         """
         draft = self.draft
         if not draft.known(key):
-            self._client.run(self._client._calls.read_into(draft, key))
+            self._client._call(operations.read_into(self._client._calls, draft, key))
         text = draft.text(key)
         return default if text is None else text
 

@@ -29,6 +29,15 @@ class TxnBuffer:
     def known(self, key: str) -> bool:
         return key in self.written or key in self.read
 
+    def record_read(self, key: str, item: Item | None, revision: int, cluster: str) -> bool:
+        """Returns False if the key must be read again, because a concurrent first read saw a different revision."""
+        if self.revision is None:
+            self.revision, self.cluster = revision, cluster
+        elif revision != self.revision or (cluster != self.cluster and cluster and self.cluster):
+            return False
+        self.read[key] = item
+        return True
+
     def text(self, key: str) -> str | None:
         """Returns the value of a key that the transaction has already read or written.
 
