@@ -24,7 +24,7 @@ _KINDS: dict[str, type[Error]] = {
     "lease_not_found": Lost,
     "compacted": Compacted,
 }
-_TEMPORARY_STATUSES = (408, 429, 502, 503, 504)
+_TEMPORARY_STATUSES = (408, 421, 429, 502, 503, 504)
 _WRONG_ADDRESS_CODES = ("http_error", "no_such_route", "method_not_allowed", "unauthorized", "tls_required")
 
 
@@ -135,13 +135,6 @@ def item_of(key: str, response: httpx.Response) -> Item | None:
     return Item(key, response.content, revision, version, headers.get("oarlock-lease", ""))
 
 
-def item_in(envelope: dict[str, Any]) -> Item:
-    """Decodes an item from the JSON of a list or a transaction response."""
-    key = text_in(envelope, "key")
-    value = _bytes(envelope, "value")
-    return Item(key, value, envelope["mod_revision"], envelope["version"], envelope.get("lease", ""))
-
-
 def change_in(event: dict[str, Any]) -> Change:
     """Decodes a watch event."""
     key = text_in(event, "key")
@@ -183,6 +176,10 @@ def is_members_error(error: Error) -> bool:
 def is_temporary(error: Error) -> bool:
     """Returns True if another member, or a later attempt, may succeed."""
     return error.status in _TEMPORARY_STATUSES or (error.code == "http_error" and error.status >= 500)
+
+
+def is_temporary_status(status: int) -> bool:
+    return status in _TEMPORARY_STATUSES
 
 
 def is_wrong_address(error: Error) -> bool:

@@ -13,9 +13,10 @@ from oarlock.service.context import RequestContext
 from oarlock.service.types import Fence
 
 ID_LINE: Final = b"x-request-id: %s\r\n"
+CLUSTER: Final = b"oarlock-cluster"
 
 _WRITE_OPTIONS: Final = frozenset(WRITE_HEADERS)
-_SINGLE: Final = _WRITE_OPTIONS | {b"last-event-id", b"authorization"}
+_SINGLE: Final = _WRITE_OPTIONS | {b"last-event-id", b"authorization", CLUSTER}
 _KNOWN: Final = _SINGLE | {
     b"accept",
     b"content-encoding",
