@@ -25,7 +25,11 @@ SECTIONS = {
         "list": ("kv.keys", "list_keys", "List keys and their values by prefix."),
         "watch": ("kv.coordination", "watch", "Watch a key or a prefix, and print each change until interrupted."),
         "txn": ("kv.coordination", "txn", "Run a transaction and print the response as JSON."),
-        "export": ("transfer.export_keys", "export_keys", "Write the keys with a prefix as JSON lines, for `oarlock import`."),
+        "export": (
+            "transfer.export_keys",
+            "export_keys",
+            "Write the keys with a prefix as JSON lines, for `oarlock import`.",
+        ),
         "import": ("transfer.import_keys", "import_keys", "Write the keys from `oarlock export` into the cluster."),
     },
     "Coordinate programs": {

@@ -16,9 +16,6 @@ docs/use/command-line.md):
 
 from __future__ import annotations
 
-from oarlock.client.calls import JSON
-from oarlock.client.responses import check_response
-from oarlock.client.retries import WriteIdentity
 import time
 from collections.abc import Generator, Iterator, Mapping
 from contextlib import contextmanager
@@ -29,10 +26,12 @@ import msgspec
 
 from oarlock.base.http_clients import HttpClient
 from oarlock.client import diagnostics
+from oarlock.client.calls import JSON
 from oarlock.client.cluster_identity import CLUSTER_HEADER, Clusters, only_in
 from oarlock.client.diagnostics import CONNECT_SECONDS, GATEWAY
 from oarlock.client.endpoints import Endpoints
-from oarlock.client.retries import HEADERS, MAX_KEYS, PROMPT_SECONDS, KeyClock, is_undecided
+from oarlock.client.responses import check_response
+from oarlock.client.retries import HEADERS, MAX_KEYS, PROMPT_SECONDS, KeyClock, WriteIdentity, is_undecided
 from oarlock.client.sync import Client
 from oarlock.errors import CallError, WrongEndpoint
 
@@ -91,7 +90,9 @@ class CommandClient(Client):
 
     def write_batch(self, writes: list[dict[str, Any]]) -> list[dict[str, Any]]:
         """Returns the result of each write. Bytes are sent as base64."""
-        steps = self._calls.send("POST", "/v1/batch", msgspec.json.encode({"writes": writes}), JSON, write=WriteIdentity())
+        steps = self._calls.send(
+            "POST", "/v1/batch", msgspec.json.encode({"writes": writes}), JSON, write=WriteIdentity()
+        )
         results: list[dict[str, Any]] = msgspec.json.decode(check_response(self.run(steps)).content)["results"]
         return results
 

@@ -48,7 +48,12 @@ def export_of(*entries, count=None):
 
 def test_keys_values_and_ttls_are_copied_and_leased_keys_are_counted(source, target, tmp_path):
     values = {f"all/{number}": b"%d" % number for number in range(2500)}
-    values |= {"all/\udcff//..": b"\xff\0\n", "all/empty": b"", "all/large": b"\1" * 1_500_000, "all/é": "\u2028".encode()}
+    values |= {
+        "all/\udcff//..": b"\xff\0\n",
+        "all/empty": b"",
+        "all/large": b"\1" * 1_500_000,
+        "all/é": "\u2028".encode(),
+    }
     source.store.put_many(values)
     source.store.put("all/session", "s", ttl=500)
     source.store.put("allow", "outside")
@@ -108,7 +113,11 @@ def test_a_key_that_is_written_again_during_an_export_keeps_a_ttl(source, tmp_pa
     source.store.put("late/renewed", "new", ttl=1000)
     source.shell.output("export", "late/", file, "--resume")
     _, deleted, permanent, renewed, _ = map(json.loads, file.read_text().splitlines())
-    assert (deleted["skipped"], permanent, renewed["value"]) == ("expired", {"key": "late/permanent", "value": "old"}, "old")
+    assert (deleted["skipped"], permanent, renewed["value"]) == (
+        "expired",
+        {"key": "late/permanent", "value": "old"},
+        "old",
+    )
     assert datetime.fromisoformat(renewed["expires_at"]) > datetime.now(UTC) + timedelta(seconds=900)
 
 
@@ -131,7 +140,13 @@ GOOD = export_of({"key": "saved/a", "value": "1"}, {"key": "saved/b", "value": "
 
 @pytest.mark.parametrize(
     "data",
-    [GOOD.replace(b"\n", b"\r\n"), codecs.BOM_UTF8 + GOOD, GOOD.replace(b"\n", b" \n\n"), GOOD[:-1], codecs.BOM_UTF8 + b"\n" + GOOD],
+    [
+        GOOD.replace(b"\n", b"\r\n"),
+        codecs.BOM_UTF8 + GOOD,
+        GOOD.replace(b"\n", b" \n\n"),
+        GOOD[:-1],
+        codecs.BOM_UTF8 + b"\n" + GOOD,
+    ],
     ids=["CRLF", "BOM", "blank lines", "no final newline", "BOM and a blank line"],
 )
 def test_a_file_as_people_save_it_gives_the_same_keys(target, data):
@@ -148,7 +163,10 @@ def test_a_file_as_people_save_it_gives_the_same_keys(target, data):
         (GOOD.partition(b"\n")[2], "line 1 of FILE is invalid: it is not the first line"),
         (GOOD[: GOOD.index(b'{"count')], "FILE is truncated at line 3"),
         (GOOD[:-20], "FILE is truncated at line 3"),
-        (GOOD.replace(b'"value": "2"', b'"Value": "2"'), "line 3 of FILE is invalid: Object contains unknown field `Value`"),
+        (
+            GOOD.replace(b'"value": "2"', b'"Value": "2"'),
+            "line 3 of FILE is invalid: Object contains unknown field `Value`",
+        ),
         (GOOD.replace(b', "value": "2"', b""), "line 3 of FILE is invalid: it needs exactly one of"),
         (GOOD.replace(b'"2"', b'"\xff"'), "line 3 of FILE is invalid"),
         (GOOD.replace(b'"count": 2', b'"count": 3'), "line 4 of FILE is invalid: it counts 3 keys"),

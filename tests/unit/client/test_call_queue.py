@@ -7,10 +7,10 @@ import time
 
 import httpx
 import pytest
+from oarlock.client.aio_queue import MAX_RUNNING, CallQueue
 from tests.unit.client.support import URLS, ok, problem
 
 from oarlock.client import AsyncClient
-from oarlock.client.aio_queue import MAX_RUNNING, CallQueue
 from oarlock.client.retries import PROBE_PATH, STATUS_PATH
 from oarlock.machine.idempotency import uuid7_ms
 

@@ -15,6 +15,7 @@ from urllib.parse import unquote, urlencode
 import msgspec
 import typer
 
+from oarlock.base import system
 from oarlock.cli.command_client import CommandClient
 from oarlock.cli.connections import connect
 from oarlock.cli.kv.keys import key_bytes
@@ -100,7 +101,9 @@ def export_keys(
     if file is None:
         print_note(summary)
     else:
-        print_change(summary, {"revision": revision, "exported": exported, "leased": leased, "expired": expired}, output)
+        print_change(
+            summary, {"revision": revision, "exported": exported, "leased": leased, "expired": expired}, output
+        )
 
 
 def _export_to_file(client: CommandClient, prefix: bytes, progress: _Progress, file: Path, *, resume: bool) -> None:
@@ -118,7 +121,7 @@ def _export_to_file(client: CommandClient, prefix: bytes, progress: _Progress, f
             error.args = (f"{error}. {file} is incomplete; to continue, add --resume",)
             raise
         stream.flush()
-        os.fsync(stream.fileno())
+        system.sync(stream.fileno())
 
 
 def _is_complete(stream: BinaryIO, name: str, prefix: bytes, progress: _Progress) -> bool:
@@ -134,9 +137,10 @@ def _is_complete(stream: BinaryIO, name: str, prefix: bytes, progress: _Progress
             progress.last_key = entry.key_bytes
             progress.counts[entry.skipped] += 1
     except Truncated as truncated:
-        stream.truncate(truncated.intact_bytes - 1)  # The header may lack its line break.
-        stream.seek(0, os.SEEK_END)
-        stream.write(b"\n")
+        stream.truncate(truncated.intact_bytes)
+        stream.seek(-1, os.SEEK_END)
+        if stream.read() != b"\n":  # The header can be complete without its line break.
+            stream.write(b"\n")
         return False
     return True
 

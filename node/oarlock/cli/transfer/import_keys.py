@@ -65,8 +65,8 @@ def import_keys(
     """Write the keys from `oarlock export` into the cluster.
 
     A key with a TTL gets the time that is left, and expired keys are skipped. An existing key with a different value
-    stays as it is, and makes the command fail after it has imported the other keys. An import is not atomic, but FILE is
-    checked before anything is written. If the command fails after it has written keys, its exit status is 3.
+    stays as it is, and makes the command fail after it has imported the other keys. An import is not atomic, but FILE
+    is checked before anything is written. If the command fails after it has written keys, its exit status is 3.
 
     Examples:
 
@@ -159,7 +159,9 @@ class _Import:
             return CommandError(f"{str(error).rstrip('.')}. Nothing was imported.", reason=reason)
         advice = "add --resume" if self._saved else "run the import again"
         done = f"The import is complete up to line {totals.line:,}, and may include the next {BATCH_KEYS:,} keys"
-        return CommandError(f"{str(error).rstrip('.')}. {totals} {done}; to continue, {advice}.", UNKNOWN, reason=reason)
+        return CommandError(
+            f"{str(error).rstrip('.')}. {totals} {done}; to continue, {advice}.", UNKNOWN, reason=reason
+        )
 
     def _import(self, batch: Sequence[Entry]) -> None:
         totals, now, writes = self.totals, datetime.now(UTC), list[tuple[Entry, float | None]]()
@@ -179,7 +181,9 @@ class _Import:
     def _put_alone(self, entry: Entry, ttl: float | None) -> list[Entry]:
         """Returns the entry if its key exists."""
         try:
-            self._client.put(_key_text(entry), entry.value_bytes, ttl=ttl, if_revision=self._condition.get("if_revision"))
+            self._client.put(
+                _key_text(entry), entry.value_bytes, ttl=ttl, if_revision=self._condition.get("if_revision")
+            )
         except Conflict:
             return [entry]
         except Error as error:
@@ -190,7 +194,9 @@ class _Import:
     def _put_together(self, writes: Sequence[tuple[Entry, float | None]]) -> list[Entry]:
         """Returns the entries whose keys exist."""
         results = self._client.write_batch([_operation(entry, ttl) | self._condition for entry, ttl in writes])
-        errors = [(entry, result["error"]) for (entry, _), result in zip(writes, results, strict=True) if "error" in result]
+        errors = [
+            (entry, result["error"]) for (entry, _), result in zip(writes, results, strict=True) if "error" in result
+        ]
         self.totals.imported += len(writes) - len(errors)
         for entry, error in errors:
             if error["code"] != "precondition_failed":
@@ -233,4 +239,6 @@ def _key_text(entry: Entry) -> str:
 
 
 def _key_error(entry: Entry, cause: str, code: str, *, is_unknown: bool = False) -> CommandError:
-    return CommandError(f"the key {text_field(entry.key_bytes)} cannot be written: {cause}", reason=code, unknown=is_unknown)
+    return CommandError(
+        f"the key {text_field(entry.key_bytes)} cannot be written: {cause}", reason=code, unknown=is_unknown
+    )
