@@ -31,6 +31,7 @@ from oarlock.client.diagnostics import (
     problem_of,
     trusted_context,
 )
+from oarlock.client.plaintext import PlaintextTransport
 from oarlock.cluster.scope import may_follow
 from oarlock.errors import CallError, WrongEndpoint
 from oarlock.version import __version__
@@ -58,7 +59,8 @@ def http_client(token: str, timeout_seconds: float = 15.0, tls: ssl.SSLContext |
     if token:
         headers["authorization"] = f"Bearer {token}"
     timeout = httpx.Timeout(timeout_seconds, connect=CONNECT_SECONDS)
-    return HttpClient(headers=headers, timeout=timeout, trust_env=False, verify=tls or trusted_context())
+    transport = PlaintextTransport(tls or trusted_context(), confirmed=set())
+    return HttpClient(headers=headers, timeout=timeout, trust_env=False, transport=transport)
 
 
 class AdminClient:
@@ -106,6 +108,20 @@ class AdminClient:
             raise call_error(response, write=False, url=url)
         try:
             return StatusResponse.model_validate_json(response.content)
+        except ValidationError:
+            raise foreign_server(url, response, write=False) from None
+
+    def get(self, url: str, path: str, response_type: type[Model]) -> Model:
+        """Sends a request that changes nothing, without retrying. Raises CallError."""
+        try:
+            response = self.client.get(url + path, timeout=max(1.0, self.deadline - time.monotonic()))
+        except httpx.HTTPError as e:
+            raise no_response(url, e) from None
+        self.check(url, response)
+        if response.status_code != 200:
+            raise call_error(response, write=False, url=url)
+        try:
+            return response_type.model_validate_json(response.content)
         except ValidationError:
             raise foreign_server(url, response, write=False) from None
 

@@ -39,6 +39,7 @@ def create_client(endpoints: Sequence[str], token: str | None) -> CommandClient:
     """Works like `connect`, but sends no request."""
     from oarlock.cli.command_client import CommandClient
     from oarlock.client.credential_files import CredentialsError
+    from oarlock.client.credentials import MisspelledVariable
 
     if not os.environ.get("OARLOCK_ENDPOINTS", "").strip():
         os.environ.pop("OARLOCK_ENDPOINTS", None)  # For a command, unlike for `Client`, a blank variable is unset.
@@ -46,6 +47,8 @@ def create_client(endpoints: Sequence[str], token: str | None) -> CommandClient:
         return CommandClient(*(split_endpoints(endpoints) if endpoints else ()), token=token)
     except (TlsError, CredentialsError) as error:
         raise CommandError(str(error), reason="file_error") from None
+    except MisspelledVariable as error:
+        raise CommandError(str(error), USAGE) from None
     except ValueError as error:
         raise CommandError(f"{error} (from --token or OARLOCK_CLIENT_TOKEN)", USAGE) from None
 

@@ -25,7 +25,8 @@ from pathlib import Path
 
 import httpx
 
-from oarlock.base.credentials_directory import HOW_TO_SUPPLY, find_directory
+from oarlock.base.credentials_directory import CREDENTIALS_VARIABLE, HOW_TO_SUPPLY, find_directory
+from oarlock.base.misspelling import intended_setting
 from oarlock.client.credential_files import (
     Contents,
     Files,
@@ -49,6 +50,11 @@ log = logging.getLogger("oarlock.client")
 
 RELOAD_SECONDS = 2.0
 TOKEN_VARIABLE = "OARLOCK_CLIENT_TOKEN"
+ENDPOINTS_VARIABLE = "OARLOCK_ENDPOINTS"
+
+
+class MisspelledVariable(ValueError):
+    """The client would connect to a default cluster, although the environment seems to name a different one."""
 
 
 @dataclass(frozen=True, repr=False)
@@ -95,6 +101,9 @@ class Credentials:
     ) -> None:
         # For each of these values, None leaves the choice to the directory, and an empty value means "use none".
         self._urls = _given_urls(endpoints)
+        if self._urls is None and not directory:
+            _check_spelling()
+        self.plaintext_addresses: set[bytes] = set()  # See `plaintext.py`.
         self._token = (clean_token(os.environ.get(TOKEN_VARIABLE, "")) or None) if token is None else clean_token(token)
         self._ca_file = (os.environ.get(CA_VARIABLE) or None) if ca_file is None else ca_file
         if cert_file is None:
@@ -234,9 +243,19 @@ class Credentials:
 
 def _given_urls(endpoints: Sequence[str | Sequence[str]]) -> list[str] | None:
     texts = [text for endpoint in endpoints for text in ([endpoint] if isinstance(endpoint, str) else endpoint)]
-    if not texts and "OARLOCK_ENDPOINTS" in os.environ:
-        texts = [os.environ["OARLOCK_ENDPOINTS"]]
+    if not texts and ENDPOINTS_VARIABLE in os.environ:
+        texts = [os.environ[ENDPOINTS_VARIABLE]]
     return parse_urls(texts) if texts else None
+
+
+def _check_spelling() -> None:
+    unset = [name for name in (ENDPOINTS_VARIABLE, CREDENTIALS_VARIABLE) if name not in os.environ]
+    for name in os.environ:
+        if name.isidentifier() and (setting := intended_setting(name, unset)):
+            raise MisspelledVariable(
+                f"the variable {name} is not a setting, so the client could reach the wrong cluster; rename it to"
+                f" {setting}, remove it, or give the endpoints explicitly"
+            )
 
 
 def _absolute(file: str | None) -> Path | None:

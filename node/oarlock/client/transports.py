@@ -15,10 +15,11 @@ import httpx
 
 from oarlock.base.credentials_directory import HOW_TO_SUPPLY
 from oarlock.client.credentials import Credentials, Route
+from oarlock.client.plaintext import AsyncPlaintextTransport, PlaintextTransport
 from oarlock.client.responses import ADVICE, verification_error
 from oarlock.tls import REMEDIES
 
-H = TypeVar("H", httpx.HTTPTransport, httpx.AsyncHTTPTransport)
+H = TypeVar("H", PlaintextTransport, AsyncPlaintextTransport)
 
 
 class _Routing(Generic[H]):
@@ -45,7 +46,8 @@ class _Routing(Generic[H]):
         else:
             request.headers.pop("authorization", None)
         if (transport := self._transports.get(route.context)) is None:
-            transport = self._transports.setdefault(route.context, self._kind(verify=route.context, trust_env=False))
+            created = self._kind(route.context, self._credentials.plaintext_addresses)
+            transport = self._transports.setdefault(route.context, created)
         return transport
 
     def _responded(self, response: httpx.Response, route: Route, routes: list[Route]) -> httpx.Response:
@@ -80,9 +82,9 @@ class _Routing(Generic[H]):
         return error
 
 
-class Transport(_Routing[httpx.HTTPTransport], httpx.BaseTransport):
+class Transport(_Routing[PlaintextTransport], httpx.BaseTransport):
     def __init__(self, credentials: Credentials) -> None:
-        super().__init__(credentials, httpx.HTTPTransport)
+        super().__init__(credentials, PlaintextTransport)
 
     def handle_request(self, request: httpx.Request) -> httpx.Response:
         for outdated in self._take_outdated():
@@ -102,9 +104,9 @@ class Transport(_Routing[httpx.HTTPTransport], httpx.BaseTransport):
             transport.close()
 
 
-class AsyncTransport(_Routing[httpx.AsyncHTTPTransport], httpx.AsyncBaseTransport):
+class AsyncTransport(_Routing[AsyncPlaintextTransport], httpx.AsyncBaseTransport):
     def __init__(self, credentials: Credentials) -> None:
-        super().__init__(credentials, httpx.AsyncHTTPTransport)
+        super().__init__(credentials, AsyncPlaintextTransport)
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
         for outdated in self._take_outdated():

@@ -24,8 +24,9 @@ from tests.support.client_certificates import new_ca
 from tests.support.mounted_secret import MountedSecret
 
 from oarlock.base import credentials_directory
-from oarlock.cli.connections import split_endpoints
+from oarlock.cli.connections import create_client, split_endpoints
 from oarlock.cli.dev.ca import DevCa
+from oarlock.cli.output import CommandError
 from oarlock.client import AsyncClient, Client, Error
 from oarlock.client.credentials import Credentials
 from oarlock.client.diagnostics import trusted_context
@@ -368,3 +369,21 @@ def test_only_a_named_directory_makes_host_and_port_use_tls(world: World, monkey
     assert split_endpoints(["a:1"]) == ["http://a:1"]
     monkeypatch.setenv("OARLOCK_CREDENTIALS", str(world.secret.path))
     assert split_endpoints(["a:1"]) == ["https://a:1"]
+
+
+@pytest.mark.parametrize("name", ["OARLOCK_ENDPOINT", "oarlock_endpoints", "OARLOCK_CREDENTIALS_FILE"])
+def test_misspelled_variable_does_not_lead_to_the_default_cluster(
+    world: World, write: Write, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    server = world.serve(None)
+    world.secret.update(endpoint=server.url)
+    monkeypatch.setenv("OARLOCK_OF_THE_APPLICATION", "1")
+    write()
+    monkeypatch.setenv(name, URL)
+    with pytest.raises(ValueError, match=f"{name} is not a setting"):
+        write()
+    with pytest.raises(CommandError, match=f"{name} is not a setting.*explicitly$"):
+        create_client([], None)
+    write(server.url)
+    write(credentials=world.secret.path)
+    assert len(server.seen) == 3

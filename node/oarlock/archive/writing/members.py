@@ -27,6 +27,7 @@ from oarlock.client.diagnostics import (
     problem_of,
     trusted_context,
 )
+from oarlock.client.plaintext import AsyncPlaintextTransport
 from oarlock.cluster.copy_time import copy_seconds
 from oarlock.errors import CallError, WrongEndpoint
 from oarlock.peers.log_page import CLUSTER_HEADER, LOG_PATH, LogPage
@@ -92,7 +93,8 @@ class Members:
     @asynccontextmanager
     async def _get(self, url: str, path: str, seconds: float) -> AsyncIterator[httpx.Response]:
         if self._client is None:
-            self._client = AsyncHttpClient(trust_env=False, verify=await asyncio.to_thread(trusted_context))
+            transport = AsyncPlaintextTransport(await asyncio.to_thread(trusted_context), confirmed=set())
+            self._client = AsyncHttpClient(trust_env=False, transport=transport)
         headers = {"authorization": f"Bearer {self._read_token()}", "user-agent": f"oarlock/{__version__}"}
         timeout = httpx.Timeout(seconds, connect=PAGE_SECONDS)
         try:
