@@ -96,6 +96,7 @@ class NodeSettings:
     memory_limit_bytes: int | None = None  # the limit of the container or systemd unit
     unknown_variables: tuple[tuple[str, str], ...] = ()  # ignored environment variables, and the nearest valid names
     tls_ports: tuple[str, ...] | None = None  # If this is not None, it replaces the record in the identity file.
+    has_client_ca: bool = False  # This is recorded together with `tls_ports`.
     tuning: Tuning = field(default_factory=Tuning)
 
     command_timeout_seconds: float = option(

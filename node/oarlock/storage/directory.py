@@ -233,6 +233,8 @@ class DataDirectory:
             reset_requests=(*old.reset_requests, *record)[-_RESETS_KEPT:],
             pending_quarantine=target.name,
             release=__version__,
+            tls_ports=old.tls_ports,
+            had_client_ca=old.had_client_ca,
         )
         self._switch_identity(new_identity)
         return target
@@ -293,6 +295,8 @@ class DataDirectory:
                 pending_quarantine=target.name,
                 pending_successor=True,
                 release=__version__,
+                tls_ports=old.tls_ports,
+                had_client_ca=old.had_client_ca,
             )
             self._switch_identity(new_identity)
 

@@ -132,6 +132,7 @@ class Identity(Struct, frozen=True, kw_only=True):
     # The ports, "client" and "peer", on which `oarlock serve` last used TLS, or None if that is not known. Releases up
     # to 0.7 ignore this field and may drop it.
     tls_ports: tuple[str, ...] | None = None
+    had_client_ca: bool = False  # Whether that process had a client CA. The same releases ignore this field.
 
     @property
     def incarnation(self) -> str:

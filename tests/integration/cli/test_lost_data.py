@@ -154,10 +154,11 @@ def test_commands_prefer_an_endpoint_with_a_cluster_and_warn_of_two_clusters(tmp
         wait_until(lambda: shell("top", "--once").startswith(f"Inconsistent: {warning}"))
 
 
-def test_unknown_variable_is_reported_without_its_value(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pod_reports_an_unknown_variable_without_its_value(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     wrong, right = "OARLOCK_ELECTION_TIMEOUT", "OARLOCK_ELECTION_TIMEOUT_MS"
     monkeypatch.setenv(wrong, "a-private-value")
     monkeypatch.setenv("OARLOCK_NO_CONSOLE", "1")
+    monkeypatch.setenv("OARLOCK_POD_UID", "1")
     with running(tmp_path, 1) as (member,):
         shell = Shell(tmp_path, [member])
         shell(*bootstrap(member))

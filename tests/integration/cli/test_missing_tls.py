@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from tests.support import releases
+from tests.support.client_certificates import new_ca
 from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 
 from oarlock.cli.dev.ca import DevCa
@@ -79,6 +80,17 @@ async def test_every_step_of_a_tls_change_starts(tmp_path: Path, ca: DevCa, cert
         await restart(running, "http", *certificate, *PERMISSIVE)
         await restart(running, "https", *certificate)
         assert "uses TLS" in refusal(running)
+
+
+async def test_only_an_explicit_option_removes_the_client_ca(tmp_path: Path, ca: DevCa, certificate: list[str]) -> None:
+    client_ca = ["--tls-client-ca", str(new_ca(tmp_path / "clients").file)]
+    async with cluster(tmp_path, "a", options=certificate, ca_file=ca.file) as running:
+        await restart(running, "https", *certificate, *client_ca)
+        assert "start once with --tls-client-ca off" in refusal(running, *certificate)
+        await restart(running, "https", *certificate, "--tls-client-ca", "off")
+        await restart(running, "https", *certificate)
+        await restart(running, "https", *certificate, *client_ca)
+        await restart(running, "http", *OFF)
 
 
 async def test_a_pod_that_missed_the_end_of_tls_starts(tmp_path: Path, ca: DevCa, certificate: list[str]) -> None:

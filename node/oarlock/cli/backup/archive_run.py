@@ -76,7 +76,10 @@ def run(
       oarlock archive run s3://backups/prod --token-file token --keep 30d --listen :2382
     """
     from oarlock.archive.writing.archiver import Archiver
+    from oarlock.cli.serve.options import VARIABLES
+    from oarlock.cli.serve.unknown_variables import check_archiver_variables
 
+    check_archiver_variables(os.environ.keys(), VARIABLES)
     settings = ArchiverSettings(
         interval_seconds=interval,
         keep_seconds=keep,

@@ -305,6 +305,11 @@ def _check_new_member(admin: AdminClient, url: str) -> StatusResponse:
     _, leading = admin.leader()
     if status.cluster_id not in (None, leading.cluster_id):
         raise CommandError(f"{status.node_id} belongs to a different cluster, {status.cluster_id}")
+    if leading.client_authorities and not (leading.access_rights or status.client_authorities):
+        raise CommandError(
+            f"only client certificates protect this cluster, but {status.node_id} has no client CA, so it would serve"
+            " the data to anyone: restart it with the other members' --tls-client-ca"
+        )
     if leading.scope and not status.scope:
         print_note(f"warning: {_missing_scope(status.node_id, leading.scope)}")
     for problem in status.certificate.problems if status.certificate is not None else ():

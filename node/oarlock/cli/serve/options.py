@@ -176,12 +176,13 @@ class TlsOptions:
     ca: Path | None = option(
         "--tls-ca", Section.TLS, "PEM file with the CAs that sign the members' certificates.", default=None
     )
-    client_ca: Path | None = option(
+    stated_client_ca: Path | None = option(
         "--tls-client-ca",
         Section.TLS,
         "PEM file with the CAs that sign client certificates. These must not be the members' CAs. While"
         " authentication is disabled, every client must present a certificate. While authentication is enabled, a"
-        " certificate can replace a token (see `oarlock token create --certificate`).",
+        " certificate can replace a token (see `oarlock token create --certificate`). To stop using a client CA, start"
+        " once with the value 'off'.",
         default=None,
     )
     token_ca: Path | None = option(
@@ -214,10 +215,19 @@ class TlsOptions:
         return [self.client_mode or usual, self.peer_mode or usual, self.ops_mode]
 
     @property
+    def client_ca(self) -> Path | None:
+        return None if self.stated_client_ca == Path(Mode.OFF) else self.stated_client_ca
+
+    @property
     def omitted_ports(self) -> tuple[str, ...]:
         """The ports that serve plain HTTP although no option asks for that."""
         stated = {"client": self.client_mode, "peer": self.peer_mode}
         return tuple(port for port, mode in stated.items() if mode is None and self.cert is None)
+
+    @property
+    def omits_client_ca(self) -> bool:
+        """Whether the member has no client CA although no option asks for that."""
+        return self.stated_client_ca is None and self.client_mode is not Mode.OFF
 
     def ports_in_use(self, client_url: str, peer_url: str) -> tuple[str, ...]:
         """Returns the ports that require TLS, or that accept it and are advertised with an https URL."""
@@ -284,11 +294,12 @@ class ServeConfiguration(NamedTuple):
     modes: list[Mode]  # the TLS modes of the same ports
     certificates: CertificateReloader | None
     ports_with_omitted_tls: tuple[str, ...]
+    omits_client_ca: bool
 
 
 def read_configuration(values: Mapping[str, Any]) -> ServeConfiguration:
     """Checks the values of all options, and reads the files that they name. Raises CommandError."""
-    check_variables(os.environ.keys(), VARIABLES)
+    check_variables(os.environ.keys(), VARIABLES, is_pod=bool(values["pod_uid"]))
     options, tls = from_options(MemberOptions, values), from_options(TlsOptions, values)
     limits, modes = from_options(Limits, values), tls.modes
     listen = [
@@ -324,9 +335,12 @@ def read_configuration(values: Mapping[str, Any]) -> ServeConfiguration:
         further_peers=_parse_peers(options.peers or [], modes[1]),
         unknown_variables=unknown_variables(os.environ.keys(), VARIABLES),
         tls_ports=None if options.pod_uid else tls.ports_in_use(client_url, peer_url),
+        has_client_ca=tls.client_ca is not None,
     )
     _check_request_limits(limits, settings.request_memory_bytes, options.machine)
-    return ServeConfiguration(options, settings, limits, listen, modes, certificates, tls.omitted_ports)
+    return ServeConfiguration(
+        options, settings, limits, listen, modes, certificates, tls.omitted_ports, tls.omits_client_ca
+    )
 
 
 def _parse_peers(peers: list[str], mode: Mode) -> tuple[str, ...]:

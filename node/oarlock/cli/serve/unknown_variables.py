@@ -1,24 +1,23 @@
 """Finds the `OARLOCK_*` environment variables that no part of Oarlock reads, and that are thus probably misspelled.
 
-Such a variable prevents the start if it concerns TLS or is almost the name of a setting, because the member would run
-without a protection that its owner has asked for. Any other variable is only reported, because a newer operator may set
-it. This module sees no values.
+Such a variable prevents the start of a member or an archiver, which would otherwise run without a protection or discard
+history that its owner has asked for. A newer operator may set a variable that is unknown here, so a member in a Pod
+only reports it, unless it concerns TLS or is almost the name of a setting. This module sees no values.
 """
 
 from __future__ import annotations
 
-import operator
 import re
 from collections.abc import Collection
 from difflib import get_close_matches
-from itertools import takewhile
 
+from oarlock.base.misspelling import intended_setting
 from oarlock.cli.output import USAGE, CommandError
+from oarlock.cluster.remedies import is_negation
 
 PREFIX = "OARLOCK_"
 TLS_PREFIX = "OARLOCK_TLS_"
 MAX_REPORTED = 20
-MAX_EDITS = 2  # the inserted, deleted or replaced characters of a misspelled setting
 
 # These names omit the prefix. They are listed here, and checked by a test, because importing every command would delay
 # the member's start, and because the operator and the tools are not installed with the member.
@@ -34,13 +33,34 @@ _OF_TOOLS = re.compile(
 _SERVICE_LINK = re.compile(r"\w+_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)")
 
 
-def check_variables(names: Collection[str], settings: Collection[str]) -> None:
-    """Raises CommandError if a variable is a misspelled setting. `settings` has the variables of `oarlock serve`."""
+def check_variables(names: Collection[str], settings: Collection[str], *, is_pod: bool = False) -> None:
+    """Raises CommandError if a member must not start. `settings` has the variables of `oarlock serve`."""
     intended = {_shown(name): _intended_setting(name, settings) for name in _unused(names, settings)}
     if mistakes := [f"{name} to {setting}" for name, setting in sorted(intended.items()) if setting]:
         raise CommandError(
             "the environment has a variable that is not a setting, and the member does not start because it may be"
             f" misspelled; remove it, or rename {', '.join(mistakes[:MAX_REPORTED])}",
+            USAGE,
+        )
+    if not is_pod and (unknown := unknown_variables(names, settings)):
+        hints = [
+            f"{name} (the nearest valid name is {nearest}"
+            f"{', which has the opposite meaning' if is_negation(name, nearest) else ''})"
+            for name, nearest in unknown
+        ]
+        raise CommandError(
+            f"the member does not start, because it would ignore an unknown variable; correct or remove"
+            f" {', '.join(hints)}",
+            USAGE,
+        )
+
+
+def check_archiver_variables(names: Collection[str], settings: Collection[str]) -> None:
+    """Raises CommandError for an unknown variable. A member's `settings` are allowed, as in a shared file."""
+    if unknown := [name for name, _ in unknown_variables(names, settings)]:
+        raise CommandError(
+            f"the archiver does not start, because it would ignore an unknown variable; remove {', '.join(unknown)},"
+            " and give a setting such as --keep or --encrypt-to as an option",
             USAGE,
         )
 
@@ -66,25 +86,9 @@ def _has_other_use(name: str, names: Collection[str]) -> bool:
 
 def _intended_setting(name: str, settings: Collection[str]) -> str | None:
     """Returns the setting that `name` must have been meant for, or None. The mistake may also be in the prefix."""
-    upper = name.upper()
-    for setting in settings:
-        if upper.removesuffix("_FILE") == setting.removesuffix("_FILE"):
-            return setting
-    for edits in range(1, MAX_EDITS + 1):
-        for setting in settings:
-            if _is_within(edits, upper, setting):
-                return setting
-    if upper.startswith(TLS_PREFIX):
+    if (setting := intended_setting(name, settings)) is None and (upper := name.upper()).startswith(TLS_PREFIX):
         return get_close_matches(upper, [setting for setting in settings if setting.startswith(TLS_PREFIX)], 1, 0)[0]
-    return None
-
-
-def _is_within(edits: int, one: str, other: str) -> bool:
-    """Returns True if the Levenshtein distance of two strings is at most `edits`."""
-    if one == other or not edits or abs(len(one) - len(other)) > edits:
-        return one == other
-    same = sum(takewhile(bool, map(operator.eq, one, other)))  # the length of the common prefix
-    return any(_is_within(edits - 1, one[same + a :], other[same + b :]) for a, b in ((1, 1), (1, 0), (0, 1)))
+    return setting
 
 
 def _shown(name: str) -> str:

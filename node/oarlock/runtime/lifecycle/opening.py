@@ -45,8 +45,10 @@ class Opener:
         copy = await self._retry_until_space(lambda: copy_detection.check_before_opening(parts, copied_from))
         if parts.settings.pod_uid and copy is None:
             await self._retry_until_space(lambda: parts.identity_writer.write(pod_uid=parts.settings.pod_uid))
-        if parts.settings.tls_ports is not None and copy is None:
-            await self._retry_until_space(lambda: parts.identity_writer.write(tls_ports=parts.settings.tls_ports))
+        if (ports := parts.settings.tls_ports) is not None and copy is None:
+            await self._retry_until_space(
+                lambda: parts.identity_writer.write(tls_ports=ports, had_client_ca=parts.settings.has_client_ca)
+            )
         return copy
 
     async def read_frozen(self, copied_from: str | None) -> tuple[str | None, LogSummary]:

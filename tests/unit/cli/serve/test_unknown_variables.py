@@ -6,8 +6,9 @@ import re
 from pathlib import Path
 
 import pytest
+from tests.unit.cli.support import run
 
-from oarlock.cli.output import CommandError
+from oarlock.cli.output import USAGE, CommandError
 from oarlock.cli.serve.options import VARIABLES
 from oarlock.cli.serve.unknown_variables import MAX_REPORTED, check_variables, unknown_variables
 
@@ -40,9 +41,24 @@ def test_every_unknown_tls_variable_stops_the_start() -> None:
     assert "OARLOCK_TLS_PORT" in refusal("OARLOCK_TLS_PORT")
 
 
-def test_other_unknown_variables_are_only_reported() -> None:
+def test_every_unknown_variable_stops_a_member_on_a_host() -> None:
+    assert refusal("OARLOCK_KEEP_HISTORY").endswith("(the nearest valid name is OARLOCK_KEEP_HISTORY_SECONDS)")
+    assert "OARLOCK_CONSOLE, which has the opposite meaning" in refusal("OARLOCK_NO_CONSOLE")
+    check_variables([*VARIABLES, "NAME", "TLS_CERT", "OARLOCK_CREDENTIALS"], VARIABLES)
+
+
+def test_unknown_variable_stops_the_archiver(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    command = ("archive", "run", str(tmp_path), "--token-file", str(tmp_path / "none"), "--peer", "http://127.0.0.1:1")
+    monkeypatch.setenv("OARLOCK_KEEP_REVISIONS", "all")
+    assert "unknown variable" not in run(*command).stderr
+    monkeypatch.setenv("OARLOCK_ENCRYPT_TO", "age1")
+    result = run(*command)
+    assert (result.exit_code, "remove OARLOCK_ENCRYPT_TO," in result.stderr) == (USAGE, True)
+
+
+def test_other_unknown_variables_are_only_reported_in_a_pod() -> None:
     names = ["OARLOCK_NO_CONSOLE", "OARLOCK_SETTING_OF_A_NEWER_RELEASE", "OARLOCK_DATA_DIRXYZ", "OARLOCK_VERSION"]
-    check_variables([*names, "NAME", "TLS_CERT", "OARLOCK_CREDENTIALS"], VARIABLES)
+    check_variables([*names, "NAME", "TLS_CERT", "OARLOCK_CREDENTIALS"], VARIABLES, is_pod=True)
     assert reported(*names, "OARLOCK_CREDENTIALS").keys() == set(names)
 
 
