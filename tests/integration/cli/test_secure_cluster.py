@@ -18,6 +18,7 @@ import pytest
 from tests.integration.cli.support import TOKEN, Shell, running, wait_for_startup
 from tests.support import releases
 from tests.support.backup_files import intact_backup
+from tests.support.client_certificates import new_ca
 from tests.support.process_cluster import MemberProcess
 from tests.support.waiting import wait_until
 
@@ -107,9 +108,26 @@ def test_defaults_give_tls_authentication_and_working_credentials(tmp_path: Path
             assert message in shell.fails("cluster", "credentials", *arguments)[1]
         assert ((tmp_path / "token").read_text().strip(), list(tmp_path.glob("elsewhere/web/*"))) == (TOKEN, [])
         assert application("get", "web/key") == "value"
+        shell(*issue, "--write", "more/")
+        application("put", "more/key", "value", "--token", first_token)
+        shell("cluster", "credentials", str(tmp_path / "administrator"), "--admin")
+        application("token", "revoke", "web", "--token", (tmp_path / "administrator/token").read_text())
         shell(*issue)
         assert application("get", "web/key") == "value"
         assert "(unauthenticated)" in application.fails("get", "web/key", "--token", first_token)[1]
+
+
+def test_member_without_the_client_ca_joins_only_with_authentication(tmp_path: Path) -> None:
+    with running(tmp_path, 2) as (first, new):
+        tls = issue_certificate(tmp_path)
+        restart(first, *tls, "--tls-client-ca", str(new_ca(tmp_path / "clients").file))
+        restart(new, *tls)
+        tls_shell(tmp_path, [new])
+        shell = tls_shell(tmp_path, [first])
+        shell("cluster", "bootstrap", "--no-auth")
+        assert "would serve the data to anyone" in shell.fails("member", "add", new.peer_url)[1]
+        shell("auth", "enable")
+        shell("member", "add", new.peer_url)
 
 
 @pytest.mark.long

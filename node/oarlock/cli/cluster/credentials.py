@@ -5,12 +5,14 @@ It uses the peer port, so it needs no client token, and also works while authent
 
 from __future__ import annotations
 
+import hashlib
 import os
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
+from oarlock.admin_client.client import AdminClient
 from oarlock.base.credentials_directory import find_directory
 from oarlock.cli.cluster import auth
 from oarlock.cli.cluster.private_files import replace_files, reporting_file_errors
@@ -20,7 +22,7 @@ from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_
 from oarlock.cli.process.token_reload import read_token
 from oarlock.errors import CallError
 from oarlock.tls import CA_VARIABLE, pem, split_certificates
-from oarlock.wire.auth_models import TokenResponse
+from oarlock.wire.auth_models import TokenResponse, TokensResponse
 
 
 def credentials(
@@ -40,7 +42,8 @@ def credentials(
 
     The private directory gets the files endpoint, ca.crt and token. The `oarlock` command and the Python client use it
     if OARLOCK_CREDENTIALS names it. This command needs only the cluster token. If you run it again with the same
-    directory, it updates the endpoints, and replaces the token.
+    directory, it updates the endpoints and the permissions. The token stays the same unless it has been revoked, so
+    that copies of the directory keep working.
 
     Examples:
 
@@ -52,9 +55,13 @@ def credentials(
     name = name or Path(os.path.abspath(directory)).name
     secret, digest = auth.new_token(name)
     with reporting_file_errors(directory):
-        request = {"name": name, "sha256": digest, "replace": _previous_token_name(directory) == name, **permissions}
+        previous = _previous_token(directory)
+        is_own = previous.rpartition(".")[0] == name
         client = connect_admin(peer, token_file, timeout)
         url, leader = client.leader()
+        if is_own and _is_valid(client, url, name, previous_digest := hashlib.sha256(previous.encode()).hexdigest()):
+            secret, digest = previous, previous_digest
+        request = {"name": name, "sha256": digest, "replace": is_own, **permissions}
         assert leader.configuration is not None, "a leader has a configuration"
         endpoints = [voter.client_url for voter in leader.configuration.voters]
         files = {"endpoint": ",".join(endpoints).encode(), **_ca_file(), "token": secret.encode()}
@@ -79,13 +86,22 @@ def credentials(
     print_change("", {"name": name, "directory": str(directory), "endpoints": endpoints}, output)
 
 
-def _previous_token_name(directory: Path) -> str | None:
-    """Raises CommandError for a directory with other contents, in which `token` may be the cluster token."""
+def _is_valid(client: AdminClient, url: str, name: str, digest: str) -> bool:
+    """A revoked secret must not be revived, and a secret with an expiry must not become permanent."""
+    tokens = client.get(url, "/admin/tokens", TokensResponse).tokens
+    return any((token.name, token.sha256, token.expires_at) == (name, digest, None) for token in tokens)
+
+
+def _previous_token(directory: Path) -> str:
+    """Returns the directory's token, or an empty string.
+
+    Raises CommandError for a directory with other contents, in which `token` may be the cluster token.
+    """
     if not directory.exists() or not any(not path.name.startswith(".new-") for path in directory.iterdir()):
-        return None
+        return ""
     if not (directory / "endpoint").exists():
         raise CommandError(f"{directory} is neither empty nor a credentials directory: name a new directory", USAGE)
-    return read_token(directory / "token").rpartition(".")[0] if (directory / "token").exists() else None
+    return read_token(directory / "token") if (directory / "token").exists() else ""
 
 
 def _ca_file() -> dict[str, bytes]:
