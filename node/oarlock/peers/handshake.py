@@ -67,6 +67,7 @@ class Handshake(Struct, frozen=True):
     * `holds_version` asks the leader not to raise the cluster version.
     * `holds_class_version` asks the leader not to activate a newer version of a custom state machine.
     * `release` is the sender's release of Oarlock. It is empty up to release 0.7 (see `releases.py`).
+    * `keep_revisions` and `keep_history_seconds` are the sender's history settings. They are 0 up to release 0.7.
     """
 
     format_version: int
@@ -87,6 +88,8 @@ class Handshake(Struct, frozen=True):
     holds_version: bool = False
     holds_class_version: bool = False
     release: str = ""
+    keep_revisions: int | None = 0
+    keep_history_seconds: int = 0
 
     @property
     def process(self) -> Process:
@@ -111,6 +114,8 @@ class LocalIdentity(Struct, frozen=True):
     process_id: str = ""
     holds_version: bool = False
     holds_class_version: bool = False
+    keep_revisions: int | None = 0
+    keep_history_seconds: int = 0
 
 
 class HandshakeResult(StrEnum):
@@ -192,6 +197,8 @@ def make_handshake(
         local.holds_version,
         local.holds_class_version,
         __version__,
+        local.keep_revisions,
+        local.keep_history_seconds,
     )
 
 

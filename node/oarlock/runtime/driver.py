@@ -270,7 +270,14 @@ class Driver:
         self.wake()
 
     def note_version(self, peer: Handshake) -> None:
-        versions = MemberVersions(peer.version, peer.class_version, peer.holds_version, peer.holds_class_version)
+        versions = MemberVersions(
+            peer.version,
+            peer.class_version,
+            peer.holds_version,
+            peer.holds_class_version,
+            peer.keep_revisions,
+            peer.keep_history_seconds,
+        )
         self.replica.note_version(peer.node_id, versions)
         self.wake()
 

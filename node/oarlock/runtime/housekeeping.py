@@ -228,8 +228,8 @@ class Housekeeping:
         reported, previous = self.reported, self.command_result
         if driver.core.role is not Role.LEADER or driver.replica.writes.draining or (previous and not previous.done()):
             return
-        keep_revisions, state_bytes = driver.context.settings.keep_revisions, driver.environment.page_usage().copy
-        keep_seconds = driver.context.settings.keep_history_seconds
+        keep_revisions, keep_seconds = _history_to_keep(driver)
+        state_bytes = driver.environment.page_usage().copy
         keeps_minimum = keep_revisions == 0 and keep_seconds <= MIN_HISTORY_SECONDS
         short_of_space = NOBODY if keeps_minimum else driver.replica.reports.first_over_budget(state_bytes)
         keep_ms = 0 if short_of_space else 1000 * keep_seconds
@@ -260,6 +260,17 @@ class Housekeeping:
                 log.debug("housekeeping_delayed", why=e.message)
             else:
                 self.command_result = result
+
+
+def _history_to_keep(driver: Driver) -> tuple[int | None, int]:
+    """Returns the most revisions and the most seconds that any member asks for. None stands for all revisions.
+
+    A member that lacks the options would otherwise discard the history as soon as it became the leader.
+    """
+    settings, members = driver.context.settings, driver.replica.version.members.values()
+    counts = [settings.keep_revisions, *(member.keep_revisions for member in members)]
+    seconds = [settings.keep_history_seconds, *(member.keep_history_seconds for member in members)]
+    return None if None in counts else max(count or 0 for count in counts), max(seconds)
 
 
 def _peers_to_replace(driver: Driver) -> list[NodeId]:

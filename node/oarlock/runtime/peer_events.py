@@ -129,6 +129,8 @@ class PeerEvents:
             process_id=self._process_id,
             holds_version=settings.hold_cluster_version,
             holds_class_version=settings.hold_class_version,
+            keep_revisions=settings.keep_revisions,
+            keep_history_seconds=settings.keep_history_seconds,
         )
 
     def _tick(self) -> None:

@@ -22,12 +22,14 @@ from oarlock.raft.types import EntryKind, NodeId
 
 
 class MemberVersions(NamedTuple):
-    """The versions that a member supports. The defaults stand for a member that has not announced any."""
+    """The versions and settings in a member's handshake. The defaults stand for a member that has announced none."""
 
     cluster_version: int = OLDEST_SERVED_VERSION
     class_version: int = 0
     holds: bool = False  # whether the member keeps the cluster version from rising
     holds_class: bool = False  # whether the member keeps the class version from rising
+    keep_revisions: int | None = 0  # None stands for all revisions.
+    keep_history_seconds: int = 0
 
 
 class ClusterVersion:
