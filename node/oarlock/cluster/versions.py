@@ -46,6 +46,8 @@ RELEASE_RESERVE_SINCE: Final = 6
 """A lock or a lease can be released while the table of idempotency records is full (rule 30, idempotency records)."""
 PERMISSION_BYTES_SINCE: Final = 6
 """The total size of all permissions is limited (rule 36, replicated permissions)."""
+SHARED_LEASES_SINCE: Final = 6
+"""A token needs permission for every key of a lease in order to end it (rule 36, replicated permissions)."""
 OPT_OUT_SINCE: Final = 6
 """Disabling authentication is recorded even if it was never enabled (rule 36, replicated permissions)."""
 

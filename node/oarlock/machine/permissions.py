@@ -33,5 +33,9 @@ class Permissions(Struct, frozen=True, array_like=True):
     def may_lock(self, name: bytes) -> bool:
         return self.admin or name.startswith((*self.lock, *self.write))
 
+    def may_end(self, key: bytes) -> bool:
+        """Returns True if the token may remove this key by ending its lease. The key may belong to a lock."""
+        return self.may_write(key) or key.startswith(self.lock)
+
     def may_call(self, name: str) -> bool:
         return self.admin or name in self.calls or ALL_CALLS in self.calls

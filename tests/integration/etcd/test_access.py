@@ -358,10 +358,16 @@ def test_revoking_a_token_ends_its_streams(setup: Setup) -> None:
             assert status_of(stream.receive) == ("UNAUTHENTICATED", "etcdserver: invalid auth token")
 
 
-def test_shared_lease_shows_the_same_keys_as_in_v1(setup: Setup) -> None:
+def test_shared_lease_neither_reveals_nor_deletes_foreign_keys(setup: Setup) -> None:
     with setup.grpc(setup.narrow_token) as client, setup.http(f"Bearer {setup.narrow_token}") as http:
-        shown = http.get(f"/v1/leases/{SHARED_LEASE:x}").json()["keys"]
-        assert [key.decode() for key in client.call("LeaseTimeToLive", ID=SHARED_LEASE, keys=True).keys] == shown
+        assert http.get(f"/v1/leases/{SHARED_LEASE:x}").status_code == 403
+        assert status_of(client.call, "LeaseTimeToLive", ID=SHARED_LEASE, keys=True)[0] == DENIED
+        assert status_of(client.call, "LeaseRevoke", ID=SHARED_LEASE)[0] == DENIED
+        assert http.post(f"/v1/leases/{SHARED_LEASE:x}/keepalive").status_code == 200
+        lease = client.call("LeaseGrant", TTL=60).ID
+        client.call("Put", key=b"wo/leased", lease=lease)
+        assert http.get(f"/v1/leases/{lease:x}").json()["keys"] == ["wo/leased"]
+        client.call("LeaseRevoke", ID=lease)
 
 
 def test_any_token_can_read_the_remaining_time_of_a_lease_but_not_its_keys(setup: Setup) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Generator
 
+from oarlock.cluster.versions import SHARED_LEASES_SINCE
 from oarlock.kv.apply.store import CHUNK_KEYS, RevisionWriter, Work, WritableStore
 from oarlock.kv.commands import (
     CheckpointLeases,
@@ -56,7 +57,7 @@ def apply_revoke(store: WritableStore, revoke: RevokeLease, context: ApplyContex
     lease, record = revoke.lease, store.leases.get(revoke.lease)
     if revoke.term not in (0, context.term) or record is None or revoke.order not in (0, record.order):
         return store.result(Status.LEASE_NOT_FOUND)
-    if not (yield from may_revoke(store, lease, context.permissions)):
+    if not (yield from may_revoke(store, lease, context)):
         return store.result(Status.FORBIDDEN)
     if revoke.term:  # Only the leader sets the term, when the lease has expired.
         store.change_record = as_lease_expiry(store.change_record)
@@ -69,17 +70,21 @@ def apply_revoke(store: WritableStore, revoke: RevokeLease, context: ApplyContex
     return store.result(Status.OK, pack_number(count))
 
 
-def may_revoke(store: WritableStore, lease: int, permissions: Permissions | None) -> Generator[None, None, bool]:
-    """As in etcd, a user needs permission to write every key of the lease. For other tokens, one key is enough."""
-    if permissions is None or not is_restricted_user(permissions):
+def may_revoke(store: WritableStore, lease: int, context: ApplyContext) -> Generator[None, None, bool]:
+    """As in etcd, the caller needs permission for every key. Below cluster version 6, one is enough for a token."""
+    if (permissions := context.permissions) is None or not _needs_every_key(permissions, context):
         return may_use_lease(store.trees, lease, permissions)
     after = b""
     while keys := keys_of(store.trees, lease, CHUNK_KEYS, after):
-        if not all(map(permissions.may_write, keys)):
+        if not all(map(permissions.may_end, keys)):
             return False
         after = keys[-1]
         yield
     return True
+
+
+def _needs_every_key(permissions: Permissions, context: ApplyContext) -> bool:
+    return is_restricted_user(permissions) or (context.cluster_version >= SHARED_LEASES_SINCE and not permissions.admin)
 
 
 def apply_checkpoint(store: WritableStore, checkpoint: CheckpointLeases, context: ApplyContext) -> Result:
@@ -124,8 +129,8 @@ def apply_hold(store: WritableStore, hold: Hold, context: ApplyContext) -> Work:
     if holder is None or holder.token != hold.token:
         return store.result(Status.STALE_FENCE)
     allowed = context.permissions
-    is_restricted = bool(hold.ttl_ms) and allowed is not None and is_restricted_user(allowed)
-    if is_restricted and not (yield from may_revoke(store, holder.lease, allowed)):  # A short TTL also ends a lease.
+    is_restricted = bool(hold.ttl_ms) and allowed is not None and _needs_every_key(allowed, context)
+    if is_restricted and not (yield from may_revoke(store, holder.lease, context)):  # A short TTL also ends a lease.
         return store.result(Status.FORBIDDEN)
     lease = store.leases.get(holder.lease)
     if hold.ttl_ms and lease is not None:

@@ -174,7 +174,7 @@ def may_use_lease(trees: Trees, lease: int, permissions: Permissions | None) -> 
     if permissions is None or permissions.admin:
         return True
     keys = keys_of(trees, lease, MAX_CHECKED_KEYS)
-    return not keys or any(permissions.may_write(key) or key.startswith(permissions.lock) for key in keys)
+    return not keys or any(map(permissions.may_end, keys))
 
 
 def keys_of(trees: Trees, lease: int, limit: int, after: bytes = b"") -> list[bytes]:

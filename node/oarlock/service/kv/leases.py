@@ -55,7 +55,7 @@ class Leases:
         """Returns the lease's TTL, its remaining time, and the first page of its keys.
 
         If `with_keys` is True, a user must have permission to read the keys, and any other token must have permission
-        to use the lease. If `with_keys` is False, no keys are returned, and no permission is needed.
+        to use the lease, and some permission for each key. Without `with_keys`, no permission is needed.
         """
         ttl_ms, remaining_ms = numbers_of(check_ok(await self._consensus.ask_leader(TimeLeft(lease))).body)
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
@@ -69,7 +69,7 @@ class Leases:
         return LeaseDetails(lease, ttl_ms, remaining_ms, keys[:PAGE_SIZE], more_keys=len(keys) > PAGE_SIZE)
 
     def keys_after(self, context: RequestContext, lease: int, after: bytes) -> list[bytes]:
-        """Returns the next page of a lease's keys. Only a user's permissions are checked, so see `describe`."""
+        """Returns the next page of a lease's keys. Only the permissions for these keys are checked."""
         with self._node.environment.reader() as trees:
             return _checked_keys(keys_of(trees, lease, PAGE_SIZE, after), context.caller.permissions)
 
@@ -114,10 +114,15 @@ def must_read_keys(context: RequestContext) -> bool:
 
 
 def _checked_keys(keys: list[bytes], allowed: Permissions | None) -> list[bytes]:
-    """Raises an error if the caller is a user who may not read one of the keys. The error does not name that key."""
-    if allowed is not None and is_restricted_user(allowed) and not all(map(allowed.may_read, keys)):
+    """Raises an error if the caller may not see the name of one of the keys. The error does not name that key."""
+    if allowed is not None and not all(map(partial(_may_see, allowed), keys)):
         raise error_for(Result(int(Status.FORBIDDEN), 0))
     return keys
+
+
+def _may_see(allowed: Permissions, key: bytes) -> bool:
+    """As in etcd, a user needs read permission. A token may also see a key that it can only write or lock."""
+    return allowed.may_read(key) or (not is_restricted_user(allowed) and allowed.may_end(key))
 
 
 def _keepalive_result(lease: int, result: Result) -> LeaseGrant:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from tests.support.state_machine_driver import Driver
 
-from oarlock.cluster.versions import PERMISSION_BYTES_SINCE
+from oarlock.cluster.versions import PERMISSION_BYTES_SINCE, SHARED_LEASES_SINCE
 from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.apply.store import CHUNK_KEYS
 from oarlock.kv.commands import Enter, GrantLease, Hold, PutKey, RevokeLease, Txn, encode, numbers_of
@@ -167,6 +167,24 @@ def test_a_user_needs_every_key_to_end_a_lease(kv: Driver) -> None:
         ("token", RevokeLease(1), Status.OK),
     ):
         assert kv.command(Command(encode(operation), by=number_of(kv, name))).status == status, operation
+
+
+def test_a_token_needs_every_key_to_end_a_lease_from_cluster_version_6_on(kv: Driver) -> None:
+    kv.version(SHARED_LEASES_SINCE)
+    commit(kv, IssueToken("token", b"d", Permissions(write=(b"app/",), lock=(b"jobs/",))))
+    fences = {}
+    for lease, key in ((1, b"foreign"), (2, b"app/own")):
+        kv.commands(encode(GrantLease(lease, 60_000)), encode(Txn((), (PutKey(key, b"", lease),))))
+        fences[lease], _ = numbers_of(kv.command(encode(Enter(b"jobs/%d" % lease, b"", lease, False, 0, 0))).body)
+    commit(kv, SwitchAuth(on=True))
+    for operation, status in (
+        (RevokeLease(1), Status.FORBIDDEN),
+        (Hold(b"jobs/1", fences[1], 1000), Status.FORBIDDEN),
+        (Hold(b"jobs/1", fences[1], 0), Status.OK),
+        (Hold(b"jobs/2", fences[2], 1000), Status.OK),
+        (RevokeLease(2), Status.OK),
+    ):
+        assert kv.command(Command(encode(operation), by=number_of(kv, "token"))).status == status, operation
 
 
 def test_a_change_beyond_a_limit_changes_nothing(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
