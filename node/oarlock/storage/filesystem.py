@@ -151,7 +151,6 @@ class RealFiles:
     """Implements FileSystem with the operating system's files."""
 
     pause: ClassVar[Callable[[float], None]] = time.sleep
-    _warned_of_weak_sync = False
     _paths: ClassVar[dict[int, Path]] = {}  # by handle; the kernel reuses the numbers, which limits the size
 
     def create(self, path: Path) -> int:
@@ -184,14 +183,9 @@ class RealFiles:
         os.ftruncate(handle, length)
 
     def sync(self, handle: int) -> None:
-        if not system.sync_data(handle) and not self._warned_of_weak_sync:
-            self._warned_of_weak_sync = True
-            log.warning(
-                "full_sync_unsupported",
-                why="the file system of the data directory rejects F_FULLFSYNC, so fsync is used instead",
-                effect="a power failure can lose acknowledged writes",
-                remedy="move the data directory to a local disk",
-            )
+        if not system.sync_data(handle):
+            why = "the file system rejects F_FULLFSYNC, so writes could be lost in a power failure; use a local disk"
+            raise OSError(errno.EOPNOTSUPP, why)
 
     def size(self, handle: int) -> int:
         return os.fstat(handle).st_size

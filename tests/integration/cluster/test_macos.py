@@ -83,7 +83,7 @@ async def test_cluster_keeps_its_data_through_kill_and_power_loss(tmp_path: Path
         await restart_and_check(members, range(30))
         assert members.complaints() == []
         events = {line["event"] for member in members.members.values() for line in member.log_lines()}
-        assert not events & {"snapshot_damaged", "connections_reduced", "full_sync_unsupported"}
+        assert not events & {"snapshot_damaged", "connections_reduced"}
 
 
 async def test_write_is_not_acknowledged_before_full_sync_returns(tmp_path: Path, drive: Path) -> None:

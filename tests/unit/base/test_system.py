@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from structlog.testing import capture_logs
 from tests import macos
 
 from oarlock.base import system
@@ -135,15 +134,11 @@ def test_disk_error_is_raised_without_a_fallback(kernel: Kernel, handle: int, ca
 
 
 @pytest.mark.parametrize("code", UNSUPPORTED)
-def test_member_warns_once_if_full_sync_is_rejected(kernel: Kernel, handle: int, code: int) -> None:
+def test_member_fails_if_full_sync_is_rejected(kernel: Kernel, handle: int, code: int) -> None:
     kernel.add_full_sync()
     kernel.errors["full"] = OSError(code, "")
-    files = RealFiles()
-    with capture_logs() as lines:
-        files.sync(handle)
-        files.sync(handle)
-    assert kernel.calls == ["full", "fsync"] * 2
-    assert [line["event"] for line in lines] == ["full_sync_unsupported"]
+    with pytest.raises(OSError, match="use a local disk"):
+        RealFiles().sync(handle)
 
 
 def test_replaced_files_and_downloads_use_full_sync_for_file_and_directory(kernel: Kernel, tmp_path: Path) -> None:
