@@ -3,7 +3,7 @@
 #   docker compose run --rm certificates   # Create the certificates and the cluster token, or renew the certificates.
 #   docker compose up --detach             # Start the members.
 #   docker compose run --rm bootstrap      # Create the cluster. Run this command only once.
-#   docker compose run --rm credentials    # Create the administrator's credentials, or replace their token.
+#   docker compose run --rm credentials    # Create the administrator's credentials, or update them.
 #
 # `make dashboard` performs all these steps, and adds Prometheus and Grafana from the profile `monitoring`.
 name: oarlock
@@ -79,9 +79,16 @@ services:
     ports: ["127.0.0.1:2399:2379", "127.0.0.1::2381"]
     volumes: ["m3:/var/lib/oarlock", "secrets:/etc/oarlock:ro"]
 
+  # Only this service mounts the volume with the CA's private key.
   certificates:
     <<: *task
-    command: cluster certificates /etc/oarlock m1 m2 m3 --also 127.0.0.1 --also localhost
+    entrypoint: [sh, -ec]
+    command:
+      - |
+        oarlock cluster certificates /var/lib/oarlock m1 m2 m3 --also 127.0.0.1 --also localhost
+        cd /var/lib/oarlock
+        cp -R ca.pem token m1 m2 m3 /etc/oarlock
+    volumes: ["ca:/var/lib/oarlock", "secrets:/etc/oarlock"]
 
   # The profile keeps `docker compose up` from starting this service. If it ran at every start, it would replace a
   # cluster that has lost its volumes with an empty one. Never enable the profile, or make a service depend on this one.
@@ -130,6 +137,7 @@ services:
       GF_SECURITY_DISABLE_GRAVATAR: "true"
 
 volumes:
+  ca:
   secrets:
   m1:
   m2:

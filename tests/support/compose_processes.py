@@ -88,6 +88,8 @@ class Project:
 
     def run(self, line: str) -> str:
         match shlex.split(line):
+            case ["docker", "compose", "run", "--rm", name] if "entrypoint" in self._services[name]:
+                return self._run_script(name)
             case ["docker", "compose", "run", "--rm", name]:
                 done = fork_server.run(*self._arguments(name), env=self._environment(name))
             case ["docker", "compose", "exec", name, "oarlock", *arguments]:
@@ -100,6 +102,14 @@ class Project:
                 pytest.fail(f"the test does not know the command {line}")
         assert done.returncode == 0, done.stderr + (self.root / "log").read_text()
         return done.stdout
+
+    def _run_script(self, name: str) -> str:
+        service = self._services[name]
+        for mount in service["volumes"]:
+            (self.root / "volumes" / mount.partition(":")[0]).mkdir(parents=True, exist_ok=True)
+        command = [*service["entrypoint"], *(self._localize(name, word) for word in service["command"])]
+        path = f"{Path(sys.executable).parent}:{os.defpath}"
+        return subprocess.check_output(command, env={**os.environ, "PATH": path, **self._environment(name)}, text=True)
 
     def wait_for_state(self, state: str) -> None:
         for name in MEMBERS:

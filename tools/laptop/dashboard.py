@@ -95,7 +95,7 @@ def main() -> None:
     volumes = commands.run("docker", "volume", "ls", "--quiet", capture=True, advice="Is Docker running?").split()
     has_data = any(f"oarlock_{name}" in volumes for name in MEMBERS)
     is_first_start = not has_data and not MARKER.exists()
-    if has_data and "oarlock_secrets" not in volumes:
+    if has_data and not {"oarlock_ca", "oarlock_secrets"} <= set(volumes):
         sys.exit(NO_SECRETS)
     if not all(is_world_readable(commands.ROOT / path) for path in MOUNTED):
         sys.exit(UNREADABLE)

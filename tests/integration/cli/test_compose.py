@@ -43,6 +43,9 @@ def test_cluster_is_formed_once_and_is_not_replaced_after_it_has_lost_its_volume
     project, (up, *tasks) = Project(tmp_path, edition), start.splitlines()
     if edition is CURRENT:
         project.run(secrets)
+        mounted = {mount.partition(":")[0] for name in MEMBERS for mount in SERVICES[name]["volumes"]}
+        assert [key.parent.name for key in tmp_path.rglob("ca.key")] == ["ca"]
+        assert "ca" not in mounted
     else:
         subprocess.run(["bash", "-ec", secrets], cwd=tmp_path, check=True)
     assert up == "docker compose up --detach"
