@@ -52,6 +52,8 @@ WRITE_BATCHES_SINCE: Final = 6
 """The key-value store has the command WriteBatch, whose writes share one idempotency record (rule 30)."""
 INCREMENT_SINCE: Final = 6
 """The key-value store has the command Increment."""
+SHARED_LEASES_SINCE: Final = 6
+"""A token needs permission for every key of a lease in order to end it (rule 36, replicated permissions)."""
 OPT_OUT_SINCE: Final = 6
 """Disabling authentication is recorded even if it was never enabled (rule 36, replicated permissions)."""
 
