@@ -27,6 +27,7 @@ import httpx
 
 from oarlock.base.credentials_directory import CREDENTIALS_VARIABLE, HOW_TO_SUPPLY, find_directory
 from oarlock.base.misspelling import intended_setting
+from oarlock.base.token_names import caller_of
 from oarlock.client.credential_files import (
     Contents,
     Files,
@@ -63,6 +64,7 @@ class Route:
 
     context: ssl.SSLContext
     authorization: str
+    caller: str | bytes  # Routes with the same caller share their idempotency keys. It is empty without a credential.
     url_source: str
     ca_source: str
     identity_source: str
@@ -179,6 +181,7 @@ class Credentials:
                 Route(
                     context_for(authorities, given.pair or shared.pair),
                     _authorization(url, self._token or shared.token),
+                    _caller(self._token or shared.token, given.pair or shared.pair),
                     self._url_source(text, found),
                     self._ca_source(found, is_own=_is_listed(text, found)),
                     self._identity_source(found, is_shared=shared is found),
@@ -277,6 +280,13 @@ def _authorization(url: httpx.URL, token: str) -> str:
     if url.username or url.password:
         return "Basic " + base64.b64encode(f"{url.username}:{url.password}".encode()).decode()
     return token and f"Bearer {token}"
+
+
+def _caller(token: str, pair: KeyPair | None) -> str | bytes:
+    """The client does not parse certificates, so it must assume that a new certificate has a different name."""
+    if token:
+        return caller_of(token.rpartition(".")[0] or token)
+    return pair.content[0] if pair else ""
 
 
 def _context(authorities: frozenset[bytes], pair: KeyPair | None) -> ssl.SSLContext:

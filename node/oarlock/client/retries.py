@@ -5,6 +5,7 @@ This module does no I/O. It yields steps for `sync.py` and `aio.py` to perform. 
 * The timeout covers all attempts. If a member stays silent, the next attempt starts while the first one stays open. An
   unresponsive member therefore cannot use up the timeout, and a slow member can still respond.
 * All attempts of a write that can take effect carry the same idempotency key, so the write is applied at most once.
+  For the same reason, they all have the same caller.
 * An error has the outcome `not_applied` only if it is certain that no attempt was applied.
 * A rejected token or a wrong URL is final, unless the credentials or the endpoints have changed since the attempt.
 * A write that may have been applied is never repeated in a cluster that has replaced its own (`cluster_identity.py`),
@@ -79,6 +80,8 @@ BEFORE_THE_LOG = (401, 403, 507)
 Such a status therefore does not reveal whether another attempt of the write was applied.
 """
 
+WRITE = "oarlock.write"  # the extension of an httpx request that holds its `WriteIdentity`
+
 PROBE_PATH = "/v1/permissions"
 QUICK_SECONDS = 0.1
 
@@ -102,6 +105,7 @@ class AttemptStep(NamedTuple):
     # If True, the request is a waiting command, which may take effect at any time until the connection is closed.
     is_waiting_command: bool = False
     may_be_slow: bool = False  # If True, the attempt must stay open after `seconds`, even if that takes a thread.
+    write: WriteIdentity | None = None
 
     def build(self, seconds: float | None = None) -> httpx.Request:
         """Builds the HTTP request, which times out if the member sends nothing for `seconds`.
@@ -111,8 +115,9 @@ class AttemptStep(NamedTuple):
         if seconds is None:
             seconds = min(max(self.deadline - time.monotonic(), 0.001), LONGEST_SECONDS)
         timeout = {"connect": min(seconds, CONNECT_SECONDS), "read": seconds, "write": seconds}
+        extensions = {"timeout": timeout, WRITE: self.write}
         return httpx.Request(
-            self.method, self.url, headers=HEADERS | self.headers, content=self.content, extensions={"timeout": timeout}
+            self.method, self.url, headers=HEADERS | self.headers, content=self.content, extensions=extensions
         )
 
 
@@ -149,6 +154,10 @@ attempt that has finished, or with None if no attempt has.
 """
 
 
+class CallerChanged(httpx.ConnectError):
+    """An attempt was not sent, because the cluster would not recognize it as a retry."""
+
+
 class WriteIdentity:
     """Holds the idempotency key of one write, and records whether any attempt of the write may have been applied.
 
@@ -161,7 +170,17 @@ class WriteIdentity:
         self.may_be_applied = False  # also true while an attempt is in flight, because the call may be canceled then
         self.may_have_hidden_attempt = False
         self.cluster = ""  # the cluster of the latest attempt, if it is known
+        self.caller: str | bytes = ""  # the caller of the attempts that may be applied, if they have a credential
         self._outlives_key = outlives_key
+
+    def send_as(self, caller: str | bytes) -> None:
+        """Records the caller of an attempt. Raises CallerChanged, because a key belongs to one caller.
+
+        A lock request is exempt, because its earlier entry in the queue merely expires.
+        """
+        if caller and self.caller not in ("", caller) and not self._outlives_key:
+            raise CallerChanged("the credentials have changed")
+        self.caller = caller or self.caller
 
     def is_too_late(self, now: float) -> bool:
         """Returns True if the cluster may forget an applied attempt before a retry arrives."""
@@ -283,7 +302,7 @@ class Retrier:
                 keyed = {**(headers or {}), **({"idempotency-key": write.key} if write else {})}
                 keyed |= only_in(call.choose_cluster(method, keyed.get(CLUSTER_HEADER, "")))
                 request = AttemptStep(
-                    method, target, keyed, body, seconds, deadline, call, is_waiting_command, may_be_slow
+                    method, target, keyed, body, seconds, deadline, call, is_waiting_command, may_be_slow, write
                 )
                 call.started(url, request)
                 if (reply := (yield request)) is None:
@@ -365,7 +384,7 @@ class _Call:
             )
             raise Error(reason, code="idempotency_expired", outcome="unknown", status=409)
         if write and not write.may_be_applied:
-            write.unapplied_at = now
+            write.unapplied_at, write.caller = now, ""
         self.open[id(request)] = request, url, now, self._endpoints.urls
         self._update_write()
 
@@ -381,6 +400,13 @@ class _Call:
         _, url, started_at, urls = self.open.pop(id(reply.request))
         result, has_changed = reply.result, self._endpoints.changed_since(urls)
         self._unverified = self._unverified + 1 if verification_error(result) else 0
+        if isinstance(result, CallerChanged):
+            reason = (
+                "the client's credentials have changed to a different name while a write was unconfirmed, so a repeat"
+                " could apply it twice; read the current state before you write again. To avoid this, name the"
+                " successor of the token NAME as NAME__2"
+            )
+            raise Error(reason, code="caller_changed", outcome="unknown")
         if isinstance(result, httpx.HTTPError):
             self._endpoints.cluster.observe(url, "")
             error = unreachable(url, result)

@@ -3,6 +3,7 @@
 * A request that may have failed because of outdated credentials makes the client read its files again. The caller
   decides about a retry, because only the caller knows whether the request may be repeated.
 * A failed certificate verification sends nothing, so the transport itself then tries the endpoint's other route.
+* The credentials can change until a request is sent, so only the transport knows the caller of a write.
 * A connection serves only the route that opened it, and is closed once the credentials have changed.
 """
 
@@ -17,6 +18,7 @@ from oarlock.base.credentials_directory import HOW_TO_SUPPLY
 from oarlock.client.credentials import Credentials, Route
 from oarlock.client.plaintext import AsyncPlaintextTransport, PlaintextTransport
 from oarlock.client.responses import ADVICE, verification_error
+from oarlock.client.retries import WRITE
 from oarlock.tls import REMEDIES
 
 H = TypeVar("H", PlaintextTransport, AsyncPlaintextTransport)
@@ -41,6 +43,8 @@ class _Routing(Generic[H]):
         return list(transports.values())
 
     def _prepare(self, request: httpx.Request, route: Route) -> H:
+        if (write := request.extensions.get(WRITE)) is not None:
+            write.send_as(route.caller)
         if route.authorization:
             request.headers["authorization"] = route.authorization
         else:

@@ -164,6 +164,44 @@ async def test_live_query_and_waiting_command_survive_a_rotation_but_not_a_revoc
                 [result async for result in results]
 
 
+@pytest.mark.parametrize("client_type", [Client, AsyncClient])
+@pytest.mark.parametrize(("successor", "code"), [("web__2", None), ("other", "caller_changed")])
+async def test_a_write_whose_response_is_lost_during_a_rotation_applies_once(
+    tmp_path: Path, client_type: type, successor: str, code: str | None
+) -> None:
+    async with cluster(tmp_path, "a") as running:
+        await admin(running, "POST", "access", enabled=True)
+        old, new = [await admin(running, "POST", "tokens", name=name, **RIGHTS) for name in ("web", successor)]
+        member = httpx.URL(running.members["a"].client_url)
+
+        async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            """Forwards one request. Rotates the token instead of returning the response to a put with the old one."""
+            request = await reader.readuntil(b"\r\n\r\n")
+            from_member, to_member = await asyncio.open_connection(member.host, member.port)
+            to_member.write(re.sub(rb"(?i)\r\n(connection: .*\r\n)?\r\n", b"\r\nconnection: close\r\n\r\n", request))
+            response = await from_member.read()
+            if request.startswith(b"PUT") and old.encode() in request:
+                secret.update(token=new)
+            else:
+                writer.write(response)
+            to_member.close()
+            writer.close()
+
+        async with await asyncio.start_server(relay, "127.0.0.1", 0) as server:
+            url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+            secret = MountedSecret(tmp_path / "mount", endpoint=url, token=old)
+            client, error = client_type(credentials=secret.path), None
+            call = (lambda method, *args: method(*args)) if client_type is AsyncClient else asyncio.to_thread
+            try:
+                await call(client.put, "app/k", "")
+            except Error as raised:
+                error = raised
+            assert (error and (error.code, error.outcome)) == (code and (code, "unknown"))
+            assert (await call(client.get, "app/k")).version == 1
+            await call(client.put, "app/k", "")
+            await call(client.close)
+
+
 async def restart(member: CertifyingMember, *options: str) -> None:
     assert await asyncio.to_thread(member.process.stop) == 0
     member.process.options = [*member.process.options, *options]
