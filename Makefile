@@ -108,8 +108,8 @@ kube-plan:
 kube-clean: ## Remove everything that `make kube` left on this host
 	@$(PYTHON) -m tools.kube.footprint clean
 
-BENCHMARKS := etcd_api kubernetes_load member_costs coordination reactions machines noisy_clients partial_failures archive
-bench: .venv/ready ## Benchmark Oarlock and etcd, and update docs/concepts/performance.md and benchmarks/README.md (about 145 minutes; requires root, Go and an idle host)
+BENCHMARKS := etcd_api python_client kubernetes_load member_costs coordination reactions machines noisy_clients partial_failures archive
+bench: .venv/ready ## Benchmark Oarlock and etcd, and update docs/concepts/performance.md and benchmarks/README.md (about 165 minutes; requires root, Go and an idle host)
 	@$(BIN)/python -m tools.ci.run --prepare bench
 	@status=0; for module in benchmarks $(BENCHMARKS:%=benchmarks.%); do \
 	  $(BIN)/python -m $$module --write || status=1; done; exit $$status

@@ -16,11 +16,11 @@ import subprocess
 import tempfile
 from collections.abc import AsyncIterator, Mapping
 
+from benchmarks.harness import baseline_packages
 from benchmarks.harness.clusters import DATA
 from benchmarks.harness.load_generators import Figure, Load, LoadFailed, rates
 from benchmarks.harness.rounds import run_rounds
 from benchmarks.harness.scale import Scale
-from benchmarks.machines import pysyncobj_install
 from benchmarks.machines.sample_cluster import COMMANDS, roles, sample_cluster, wrk_load
 from benchmarks.report.table import Report, format_rate, paired
 from tests.support.process_cluster import free_ports
@@ -48,7 +48,7 @@ CONFIGURATIONS: tuple[Options, ...] = (
 
 
 async def measure(scale: Scale) -> Report:
-    baseline = pysyncobj_install.name()
+    baseline = f"PySyncObj {baseline_packages.version(baseline_packages.PYSYNCOBJ, 'pysyncobj')}"
     tried = [(await _pysyncobj(options, scale.seconds)).per_second for options in CONFIGURATIONS]
     fastest = CONFIGURATIONS[tried.index(max(tried))]
     for options, rate in zip(CONFIGURATIONS, tried, strict=True):
@@ -77,7 +77,7 @@ def _describe_options(options: Options) -> str:
 
 
 async def _pysyncobj(options: Options, seconds: int) -> Figure:
-    package = await asyncio.to_thread(pysyncobj_install.install)
+    package = await asyncio.to_thread(baseline_packages.install, baseline_packages.PYSYNCOBJ)
     async with processes("pysyncobj_counter", str(package), json.dumps(options)) as load:
         return await load(seconds)
 

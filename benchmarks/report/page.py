@@ -1,4 +1,4 @@
-"""Publishes the results: the main comparison in docs/concepts/performance.md, and the rest in benchmarks/README.md."""
+"""Publishes the results: the main comparisons in docs/concepts/performance.md, and the rest in benchmarks/README.md."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from benchmarks.report.table import Report, table
 from tools.ci import tiers
 
 COMPARISON = "etcd-api"  # the marker of the main comparison
+PYTHON_CLIENT = "python-client"
 MEASURED = "Measured on"  # Every caption starts with these words.
 
 
@@ -70,7 +71,9 @@ def text(scale: Scale, reports: Collection[Report]) -> str:
 
 def file_of(name: str) -> pathlib.Path:
     """Returns the page that has the markers `name:begin` and `name:end`."""
-    return tiers.ROOT / ("docs/concepts/performance.md" if name == COMPARISON else "benchmarks/README.md")
+    return tiers.ROOT / (
+        "docs/concepts/performance.md" if name in (COMPARISON, PYTHON_CLIENT) else "benchmarks/README.md"
+    )
 
 
 def read_table(name: str) -> str:

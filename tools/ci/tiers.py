@@ -230,9 +230,9 @@ def in_313(*command: object) -> list[str]:
 
 
 def benchmarks() -> None:
-    """Prepares Python 3.13, PySyncObj and etcd."""
+    """Prepares Python 3.13, PySyncObj, etcd and its Python clients."""
     python313()
-    prepare(PYTHON, "-m", "benchmarks.machines.pysyncobj_install")
+    prepare(PYTHON, "-m", "benchmarks.harness.baseline_packages")
     prepare(PYTHON, "-m", "benchmarks.programs")
 
 
