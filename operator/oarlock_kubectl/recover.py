@@ -200,8 +200,7 @@ def _confirm(cluster: ReadOnlyManifest, *, prompt: bool) -> None:
         print_note(printable(_describe_condition(status, "Degraded")))
         print_note(
             "the data on the newest readable volume will be kept, and the data on the other volumes will be "
-            "quarantined (moved to a separate directory). Revision numbers will jump ahead. If these volumes predate "
-            "an earlier restore or recovery of the cluster, give --min-revision"
+            "quarantined (moved to a separate directory). Revision numbers will jump ahead"
         )
         question = f"Turn {name} into a new cluster with this data? This cannot be undone"
     else:

@@ -1,9 +1,14 @@
 """Computes the first revision of a restored or recovered cluster (safety rule 35, revision jump). This module is pure.
 
+A restore cannot know which other restores have preceded it, so its default result depends only on the time. A *scale*
+maps the time to a revision, and grows faster than a cluster issues revisions. A cluster that starts on the scale thus
+stays below it, and so do its backups.
+
 Invariants:
-* The result exceeds both the revision of the data and the requested minimum.
-* The default result grows with time faster than a cluster issues revisions, whatever revision the data has. A later
-  restore of a backup therefore starts above everything that an earlier restore with the same options has issued.
+* The result exceeds both the revision of the data and the requested minimum, whatever the clock says.
+* All data that is below a scale gets the same result at the same time. A restore therefore starts above everything that
+  any earlier restore onto that scale has issued.
+* Data that is ahead of its scale gets a margin instead, which later restores of other data know nothing about.
 """
 
 from __future__ import annotations
@@ -18,16 +23,29 @@ PER_SECOND: Final = 1 << 16  # more revisions than a cluster issues in a second,
 MARGIN: Final = 1 << 32  # covers errors of the clocks
 MAX_SKEW_SECONDS: Final = 3600
 
-# Releases up to 0.3.0 jumped further. Data that has been through such a jump stays on their scale, because they may
-# have restored the same data again.
-LEGACY_FROM: Final = 10**15
-LEGACY_PER_SECOND: Final = 1 << 20
-LEGACY_MARGIN: Final = 1 << 40
+# Releases up to 0.7.0 moved up to one margin further ahead of the clock with each restore of restored data. The scales
+# lead the clock by about two years, so that they are above 1,024 such restores, or above 64 of release 0.3.0.
+LEAD_SECONDS: Final = 1 << 26
+
+LEGACY_FROM: Final = 10**15  # Releases up to 0.3.0 jumped beyond this revision.
 
 EXTRACTED_NEEDS_JUMP: Final = (
     "this file was extracted from an archive or salvaged, so clients may have seen later revisions; restore it"
     " without --keep-revision"
 )
+
+
+class Scale(NamedTuple):
+    epoch_seconds: int
+    per_second: int
+    margin: int
+
+    def at(self, now_seconds: float) -> int:
+        return int((max(0.0, now_seconds - self.epoch_seconds) + LEAD_SECONDS) * self.per_second)
+
+
+SHORT_SCALE: Final = Scale(EPOCH_SECONDS, PER_SECOND, MARGIN)  # It stays below LUA_LIMIT until 2072.
+LONG_SCALE: Final = Scale(0, 1 << 20, 1 << 40)  # It has 16 digits, and continues the scale of releases up to 0.3.0.
 
 
 class RevisionJump(NamedTuple):
@@ -43,20 +61,15 @@ DEFAULT_JUMP: Final = RevisionJump()
 def first_revision(last: int, jump: RevisionJump, *, written_seconds: float, now_seconds: float) -> int:
     """Returns the revision at which a new cluster starts, which may exceed MAX_REVISION.
 
-    `last` is the revision of the data, and `written_seconds` is the Unix time of its last write. If that time is
-    unknown (0) or implausible, the data counts as written at the epoch.
+    `last` is the revision of the data, and `written_seconds` is the Unix time of its last write. That time matters only
+    for data that is ahead of its scale. If it is unknown (0) or implausible, the data counts as written at the epoch.
     """
     start = max(last, jump.minimum)
     if jump.bump:
         return start + jump.bump
-    since_epoch = max(0.0, now_seconds - EPOCH_SECONDS)
-    plausible = EPOCH_SECONDS <= written_seconds <= now_seconds + MAX_SKEW_SECONDS
-    age = now_seconds - written_seconds if plausible else since_epoch
-    if start >= LEGACY_FROM:
-        return legacy_first_revision(start + int(age * LEGACY_PER_SECOND), now_seconds)
-    return max(start + MARGIN + int(age * PER_SECOND), int(since_epoch * PER_SECOND))
-
-
-def legacy_first_revision(last: int, now_seconds: float) -> int:
-    """Returns the revision at which a member of release 0.3.0 or earlier starts a new cluster."""
-    return max(last + LEGACY_MARGIN, int(now_seconds * LEGACY_PER_SECOND))
+    scale = SHORT_SCALE if start < max(LUA_LIMIT, SHORT_SCALE.at(now_seconds)) else LONG_SCALE
+    if start < scale.at(now_seconds):
+        return scale.at(now_seconds)
+    is_plausible = EPOCH_SECONDS <= written_seconds <= now_seconds + MAX_SKEW_SECONDS
+    age = now_seconds - written_seconds if is_plausible else max(0.0, now_seconds - EPOCH_SECONDS)
+    return start + scale.margin + int(age * scale.per_second)

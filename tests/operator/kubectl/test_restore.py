@@ -298,7 +298,7 @@ def test_restore_in_place_exceeds_the_known_revision(
     assert done.exit_code == 0, done.output
     wanted = there.clusters[name]["spec"]["bootstrap"]["restore"]
     assert {field: value for field, value in wanted.items() if field.endswith("Revision")} == expected
-    # A RaftCluster that was re-created does not know the revisions of its predecessor, so the warning always applies.
+    # The fake restore's revision is below the clock's scale, as with an image of an earlier release.
     assert "restore again with --min-revision" in " ".join(done.output.split())
 
 

@@ -15,7 +15,7 @@ from tests.support.state_machine_driver import Driver
 from tests.unit.machine.support import OLD
 
 from oarlock import Machine, Table, command
-from oarlock.cluster.revision_jump import EPOCH_SECONDS, MARGIN, PER_SECOND
+from oarlock.cluster.revision_jump import MARGIN, SHORT_SCALE
 from oarlock.cluster.versions import TTL_KEYS_SINCE
 from oarlock.codec.legacy.encoding import pack
 from oarlock.kv import KvMachine, encode_put
@@ -112,7 +112,7 @@ def test_restore_keeps_all_keys_and_jumps_past_the_old_revisions(kv: Driver, ope
     before = inspect(path, KvMachine())
     found = restored(path)
     assert (found.keys, found.content_hash) == before.content == (2, before.content.content_hash)
-    assert found.revision == (NOW - EPOCH_SECONDS) * PER_SECOND
+    assert found.revision == SHORT_SCALE.at(NOW)
     assert (found.content.placed.configuration, found.content.cluster_version) == (NEW, 2)
     assert not [other for other in path.parent.iterdir() if other.name.startswith("backup-")]
     new = continued(path, opened)
@@ -139,6 +139,20 @@ def test_restoring_a_backup_twice_never_reuses_a_revision(kv: Driver, opened: li
     assert restored(saved(new, "third"), 0.0).revision == last + MARGIN, "by a clock that is wrong"
     with pytest.raises(CannotRestore, match="clock"):
         restored(saved(kv), 2.0**40)
+
+
+def test_going_back_to_an_older_backup_never_reuses_a_revision(kv: Driver, opened: list[Driver]) -> None:
+    """The backup `idle` has a restored revision, but its last write precedes that restore."""
+    kv.command(encode_put(b"a", b"1"))
+    restored(first := saved(kv, "first"))
+    running = continued(first, opened)
+    backups = {"old": saved(kv, "old").read_bytes(), "idle": saved(running, "idle").read_bytes()}
+    last = running.command(encode_put(b"a", b"2")).revision
+    backups["new"] = saved(running, "new").read_bytes()
+    for second, name in enumerate(("new", "old", "idle", "old", "new"), 1):
+        (path := first.with_name(f"restored{second}")).write_bytes(backups[name])
+        assert restored(path, NOW + second).revision > last, name
+        last = continued(path, opened).command(encode_put(b"a", b"3")).revision
 
 
 def test_prefix_restore_includes_the_leases_and_locks_of_the_prefix(kv: Driver, opened: list[Driver]) -> None:

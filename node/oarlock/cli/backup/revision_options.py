@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from typing import Annotated
 
 import typer
 
-from oarlock.cluster.revision_jump import LUA_LIMIT, MAX_REVISION
+from oarlock.cluster.revision_jump import LUA_LIMIT, MAX_REVISION, MAX_SKEW_SECONDS, SHORT_SCALE
+
+RESTORE_SECONDS = 86_400  # A restore may be reported this long after its first revision was chosen.
 
 BumpRevisionOption = Annotated[
     int | None,
@@ -25,8 +28,8 @@ MinRevisionOption = Annotated[
         min=1,
         max=MAX_REVISION,
         metavar="N",
-        help="Highest revision that clients may have seen. The revision jump starts from N if the data has a lower"
-        " revision. Give it if the cluster was restored or recovered after this data was saved.",
+        help="Highest revision that clients may have seen. The new cluster starts above N. Give it if an earlier"
+        " restore has asked for it, or if a clock is wrong.",
         show_default=False,
     ),
 ]
@@ -35,12 +38,18 @@ MinRevisionOption = Annotated[
 def revision_notes(revision: int, *, knows_later_revisions: bool = False) -> list[str]:
     """Returns what the user must check after a restore has jumped to `revision`.
 
-    An archive knows the later revisions, because it also holds the timelines after the restored point.
+    A revision on the clock's scale needs no check. One below it comes from --bump-revision, a slow clock or a member of
+    an earlier release. An archive knows the later revisions, because it holds the timelines after the restored point.
     """
-    notes = []
-    if not knows_later_revisions:
+    notes, now = [], time.time()
+    if revision > SHORT_SCALE.at(now + MAX_SKEW_SECONDS):
         notes.append(
-            "if the old cluster was restored or recovered after this backup was taken, clients may have seen revisions"
+            f"warning: the revision {revision} is higher than a restore would choose from the time alone. In any later"
+            " restore of this cluster, give its latest revision with --min-revision, or fencing tokens can go backward"
+        )
+    elif revision < SHORT_SCALE.at(now - RESTORE_SECONDS) and not knows_later_revisions:
+        notes.append(
+            "if the old cluster was restored or recovered after this data was saved, clients may have seen revisions"
             f" above {revision}. If they have, restore again with --min-revision before clients connect, so that"
             " fencing tokens do not go backward"
         )

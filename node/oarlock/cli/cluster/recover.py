@@ -16,7 +16,7 @@ from pydantic import ValidationError
 
 from oarlock.admin_client.client import AdminClient, after_change
 from oarlock.admin_client.membership_edits import add_learners, member_of
-from oarlock.cli.backup.revision_options import BumpRevisionOption, MinRevisionOption
+from oarlock.cli.backup.revision_options import BumpRevisionOption, MinRevisionOption, revision_notes
 from oarlock.cli.connections import connect_admin
 from oarlock.cli.inputs import stdin_is_terminal
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
@@ -144,6 +144,9 @@ def recover_cluster(
         )
     with after_change(f"the cluster was recovered as {successor}: run the same command again to continue"):
         voters = _rejoin_members(admin, lost, successor)
+    if quarantine and (status := admin.try_status(admin.urls[0])) is not None:
+        for note in revision_notes(status.revision):
+            print_note(note)
     print_change(successor, {"cluster_id": successor, "quarantine": quarantine, "voters": voters}, output)
 
 
@@ -275,8 +278,6 @@ def _recover(
         reason = f"{_describe_obstacle(results, decision)}. {cancelling}"
         raise CommandError(reason, reason="not_fenced", problem={"retryable": bool(decision.contested)})
     assert decision.survivor is not None, "a recovery that may proceed has a survivor"
-    if not jump.minimum:
-        print_note("if this data predates an earlier restore or recovery of the cluster, give --min-revision")
     question = f"Recover the cluster from {decision.survivor.node_id}? This cannot be undone"
     if confirm and not typer.confirm(question, err=True):
         raise CommandError(f"nothing was recovered. {cancelling}", reason="declined")
