@@ -1,6 +1,7 @@
 """Opens the destination of a download. The destination is checked before any request is sent.
 
 * A regular file is replaced atomically once its new content is complete. After any failure, the old content remains.
+* A replacement never exposes data: an encrypted file is not replaced, and other users get no access to the new file.
 * Any other destination, such as a pipe, a device or stdout, is written to directly and is never replaced.
 """
 
@@ -29,6 +30,7 @@ STDOUT = 1
 READER_SECONDS = 20.0
 POLL_SECONDS = 0.1
 WRITEBACK_BYTES = 1 << 20
+AGE_HEADERS = (b"age-encryption.org/", b"-----BEGIN AGE ENCRYPTED FILE-----")
 
 
 @contextlib.contextmanager
@@ -46,6 +48,12 @@ def open_target(name: str) -> Iterator[BinaryIO]:
         before = _stat_target(name)
         if before is not None and (name == "-" or not stat.S_ISREG(before.st_mode) or _is_stdout(before)):
             writing = _write_in_place(name, before)
+        elif before is not None and _is_encrypted(name):
+            raise CommandError(
+                f"{name} is encrypted, and would be replaced with unencrypted data: write to '-' and pipe the output to"
+                " age, or name a different file",
+                reason="file_error",
+            )
         else:
             writing = _replace_atomically(Path(os.path.realpath(name)), before)
         with writing as out:
@@ -60,6 +68,12 @@ def _stat_target(name: str) -> os.stat_result | None:
         return os.fstat(STDOUT) if name == "-" else os.stat(name)
     except FileNotFoundError:
         return None
+
+
+def _is_encrypted(name: str) -> bool:
+    with contextlib.suppress(OSError), open(name, "rb") as file:
+        return file.read(max(map(len, AGE_HEADERS))).startswith(AGE_HEADERS)
+    return False
 
 
 def _is_stdout(status: os.stat_result) -> bool:
@@ -152,13 +166,13 @@ def _replace_atomically(path: Path, before: os.stat_result | None) -> Iterator[B
 
 
 def _copy_permissions(descriptor: int, before: os.stat_result) -> None:
-    """Gives the new file the owner, group and mode of the file that it replaces.
+    """Gives the new file the owner, group and mode of the file that it replaces, without any access for other users.
 
     If this process lacks the permission to set the owner or the group, the new file stays readable only by its owner.
     """
     with contextlib.suppress(PermissionError):
         os.fchown(descriptor, before.st_uid, before.st_gid)
-        os.fchmod(descriptor, stat.S_IMODE(before.st_mode))
+        os.fchmod(descriptor, stat.S_IMODE(before.st_mode) & ~stat.S_IRWXO)
 
 
 @contextlib.contextmanager

@@ -84,7 +84,8 @@ def save(
 
     The command runs the checks of a restore. If the snapshot is incomplete or damaged, the command fails, and an
     existing file is not replaced. If the checks cannot run, for lack of space or because the snapshot has a newer
-    format, the backup is saved with a warning that it is unchecked. A new file is readable only by its owner.
+    format, the backup is saved with a warning that it is unchecked. A new file is readable only by its owner. A
+    replaced file also keeps the permissions of its group.
 
     To restore the backup, run `oarlock cluster bootstrap --from FILE`.
 

@@ -77,10 +77,20 @@ def test_new_backup_file_is_accessible_only_to_its_owner(members: Members, tmp_p
     assert members.asked == ["a", "b"]
 
 
-def test_replaced_backup_file_keeps_its_mode(members: Members, tmp_path: Path) -> None:
+@pytest.mark.parametrize("header", [b"age-encryption.org/v1\n", b"-----BEGIN AGE ENCRYPTED FILE-----\r\n"])
+def test_encrypted_file_is_not_replaced(header: bytes, members: Members, tmp_path: Path) -> None:
+    (path := tmp_path / "backup").write_bytes(header)
+    result = save(path)
+    assert (result.exit_code, "is encrypted" in result.output, path.read_bytes()) == (FAILED, True, header)
+
+
+@pytest.mark.parametrize("before", [0o640, 0o644])
+def test_replaced_backup_file_keeps_its_mode_except_for_other_users(
+    before: int, members: Members, tmp_path: Path
+) -> None:
     path = tmp_path / "backup"
     path.write_bytes(b"old")
-    path.chmod(0o640)
+    path.chmod(before)
     assert save(path).exit_code == 0
     assert (path.read_bytes(), mode(path)) == (intact_backup(), 0o640)
 
