@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from oarlock.archive.names import TIME, BaseName, ChunkName, Name, Receipt, parse_annotation, parse_name
 from oarlock.base.times import format_time
-from oarlock.cluster.revision_jump import MARGIN
+from oarlock.cluster.revision_jump import MARGIN, PER_SECOND
 from oarlock.object_store.interface import PARTIAL
 
 WRONG_TIME_MS = 60_000
@@ -107,7 +107,7 @@ class Timeline:
     def ranges_before_repairs(self) -> list[Segment]:
         """The ranges after which the revision jumps, because a repair has found that damage changed results."""
         pairs = pairwise(self.segments)
-        return [one for one, later in pairs if one.bases and later.start.revision - one.end.revision > MARGIN // 2]
+        return [one for one, later in pairs if one.bases and _is_jump(one.end, later.start)]
 
     @property
     def chunks(self) -> list[ChunkName]:
@@ -131,6 +131,7 @@ class Catalog(NamedTuple):
     timelines: list[Timeline]  # The one that was written last comes last.
     partial_files: list[str]
     highest_revision: int = 0  # in any name, even if its object is damaged or missing
+    is_encrypted: bool = False  # whether any such name is encrypted, which no added object or wrong clock can change
 
     @property
     def ranges(self) -> list[Segment]:
@@ -189,8 +190,15 @@ def build_catalog(objects: Iterable[tuple[str, int]]) -> Catalog:
             partial_files.append(path)
     timelines = [built for key, listed in listings.items() if (built := listed.build(key)).segments]
     timelines.sort(key=lambda timeline: timeline.segments[-1].end.time_ms)
-    revisions = (name.revision for listed in listings.values() for name in (*listed.names, *listed.receipts))
-    return Catalog(timelines, partial_files, max(revisions, default=0))
+    names = [name for listed in listings.values() for name in (*listed.names, *listed.receipts)]
+    highest_revision = max((name.revision for name in names), default=0)
+    return Catalog(timelines, partial_files, highest_revision, any(name.encrypted for name in names))
+
+
+def _is_jump(before: Point, after: Point) -> bool:
+    """Returns True if more revisions lie between the points than a cluster issues in that time."""
+    seconds = max(0, after.time_ms - before.time_ms) / 1000 + 1
+    return after.revision - before.revision > min(seconds * PER_SECOND, MARGIN // 2)
 
 
 def _segments(timeline: str, names: Iterable[Name]) -> list[Segment]:

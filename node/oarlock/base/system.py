@@ -300,6 +300,11 @@ def lock_file(handle: int) -> None:
     fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
+def unlock_file(handle: int) -> None:
+    """Ends the lock of `lock_file`, if there is one."""
+    fcntl.flock(handle, fcntl.LOCK_UN)
+
+
 def is_only_handle(handle: int) -> bool:
     """Returns True if the file is not open or mapped anywhere else. Returns False if that cannot be determined."""
     if not (hasattr(fcntl, "F_SETSIG") and hasattr(fcntl, "F_SETLEASE")):

@@ -96,7 +96,10 @@ def test_a_deletion_is_found_and_the_time_before_it_is_restored(tmp_path, member
     assert extracted(shell, "--latest")["keys"] == 2
     assert json.loads(shell("archive", "verify", "--json"))["bases"] == 2
     assert not list((tmp_path / "archive").rglob("*.zst"))
-    assert not list(tmp_path.glob("oarlock-archive-scratch-*"))
+    assert not list(tmp_path.glob("oarlock-archive-*"))
+    code, error = shell.fails("archive", "run")
+    assert (code, "--end-encryption" in error, list((tmp_path / "archive").rglob("*.zst"))) == (1, True, [])
+    assert shell.fails("archive", "run", "--end-encryption", *options)[0] == 2
 
 
 @pytest.mark.long

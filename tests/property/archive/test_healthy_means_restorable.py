@@ -47,7 +47,7 @@ async def change_key(world: World) -> None:
     if world.identity is not None:  # Any key reads what is not encrypted.
         world.key_since_ms = world.now_ms
     world.identity = None if world.identity and world.rng.random() < 0.3 else pyrage.x25519.Identity.generate()
-    world.start()
+    world.start(ends_encryption=world.identity is None)
 
 
 async def outage(world: World, *, restarts: bool = False) -> None:

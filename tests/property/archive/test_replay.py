@@ -155,7 +155,7 @@ def test_a_point_without_a_usable_hash_is_restored_with_a_warning(recording, fol
     assert ("wrote revision 2" in output, "no usable state hash" in output) == (True, following != "hash")
 
 
-@pytest.mark.parametrize(("jump", "state"), [(0, "restorable"), (MARGIN, "doubtful")])
+@pytest.mark.parametrize(("jump", "state"), [(0, "restorable"), (MARGIN, "doubtful"), (10**8, "doubtful")])
 def test_the_range_before_a_repair_is_listed_as_doubtful(recording, jump, state):
     recording.write(PUT)
     base = recording.base()

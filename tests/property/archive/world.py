@@ -50,6 +50,7 @@ class World(Members):
         self.directory, self.store = root / "mount/archive", Folder(root / "mount/archive", "archive")
         self.identity = pyrage.x25519.Identity.generate() if encrypts else None
         self.key_since_ms, self.written_ms, self.removed = 0, [], set()
+        self.ends_encryption = False  # Later archivers keep the option.
         driver.version(KvMachine.version)
 
     @property
@@ -82,9 +83,11 @@ class World(Members):
             self.put()
         await asyncio.sleep(2 * POLL)
 
-    def start(self, owner: str = "prod") -> None:
+    def start(self, owner: str = "prod", *, ends_encryption: bool | None = None) -> None:
         recipients = (str(self.identity.to_public()),) if self.identity else ()
-        settings = Settings(POLL, keep_seconds=30 * 86_400, recipients=recipients, owner=owner, spool_memory_bytes=400)
+        self.ends_encryption = self.ends_encryption if ends_encryption is None else ends_encryption
+        options = {"recipients": recipients, "ends_encryption": self.ends_encryption, "owner": owner}
+        settings = Settings(POLL, keep_seconds=30 * 86_400, spool_memory_bytes=400, **options)
         self.archiver = archiver.Archiver(self.store, self.urls, str, settings)
         self.task = asyncio.create_task(self.archiver.run(self.root / "tmp", asyncio.Event()))
 

@@ -56,7 +56,7 @@ class Scene(Members):
     async def uploaded(self):
         chunks = []
         while not self.spool.empty.is_set():
-            timeline, name, data = await self.spool.oldest()
+            timeline, name, _, data = await self.spool.oldest()
             unpack_chunk(timeline, name, data, [])
             chunks.append((timeline, name.after, name.last, name.time_ms))
             await self.spool.remove_oldest()
@@ -98,6 +98,7 @@ async def test_a_backlog_continues_the_archive_unless_the_cluster_was_rolled_bac
     scene._logs = dict.fromkeys("ab", Log(9, term=term))
     await backlog.poll(scene)
     await scene._follower.add_backlog(backlog)
+    await backlog.clear()
     assert (scene._follower._position.last.index == 9) == (term == 1)
     await scene.follow(Log(9, term=term))
     assert [chunk[:3] for chunk in await scene.uploaded()] == chunks

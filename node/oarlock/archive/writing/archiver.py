@@ -9,6 +9,7 @@ from contextlib import aclosing, suppress
 from pathlib import Path
 
 from oarlock.archive.catalog import Catalog
+from oarlock.archive.errors import EncryptionRequired
 from oarlock.archive.names import DIGEST_CHARACTERS, OWNER, ChunkName, Receipt
 from oarlock.archive.objects import create_object
 from oarlock.archive.writing.backlog import Backlog
@@ -37,23 +38,32 @@ class Archiver:
     async def run(self, scratch: Path, stop: asyncio.Event) -> None:
         """Archives until `stop` is set, and then uploads the remaining entries for at most STOP_SECONDS.
 
-        `scratch` is the directory for temporary files. It may be shared, and may be deleted at any time.
+        `scratch` is the directory for temporary files. It may be shared, and may be deleted at any time. The entries
+        that could not be uploaded stay there for the next archiver. Raises EncryptionRequired.
         """
-        async with asyncio.TaskGroup() as tasks:
-            work = tasks.create_task(self._run_as_owner(scratch, stop))
-            await stop.wait()
-            await asyncio.wait([work], timeout=STOP_SECONDS)
-            work.cancel()
-
-    async def _run_as_owner(self, scratch: Path, stop: asyncio.Event) -> None:
         spool, backlog = Spool(scratch, self._settings, self.state), Backlog(scratch, self._settings, self.state)
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                work = tasks.create_task(self._run_as_owner(spool, backlog, scratch, stop))
+                await stop.wait()
+                await asyncio.wait([work], timeout=STOP_SECONDS)
+                work.cancel()
+        except* EncryptionRequired:
+            raise EncryptionRequired(self._store.location) from None
+        finally:
+            spool.abandon()
+            backlog.abandon()
+
+    async def _run_as_owner(self, spool: Spool, backlog: Backlog, scratch: Path, stop: asyncio.Event) -> None:
+        await spool.adopt()
+        await backlog.adopt()
         while not stop.is_set():
             try:
                 await self._archive(spool, backlog, scratch, stop)
             except* NotOwner as errors:
                 self.state.resolve("StorageFailed")
                 self.state.report("NotOwner", str(errors.exceptions[0]))
-            backlog.clear()
+                await backlog.clear()
             await self._pause(stop)
 
     async def _pause(self, stop: asyncio.Event) -> None:
@@ -61,7 +71,7 @@ class Archiver:
             await asyncio.wait_for(stop.wait(), 5 * self._settings.poll_seconds)
 
     async def _archive(self, spool: Spool, backlog: Backlog, scratch: Path, stop: asyncio.Event) -> None:
-        """Raises NotOwner."""
+        """Raises NotOwner or EncryptionRequired."""
         log_source, base_source = Members(self._urls, self._read_token), Members(self._urls, self._read_token)
         maintenance = Maintenance(self._store, base_source, scratch, self._settings, self.state)
         async with aclosing(log_source), aclosing(base_source):
@@ -73,7 +83,7 @@ class Archiver:
             async with asyncio.TaskGroup() as tasks:
                 background = tasks.create_task(self._upload(spool, maintenance)), tasks.create_task(maintenance.run())
                 await follower.add_backlog(backlog)
-                backlog.clear()
+                await backlog.clear()
                 await follower.run(stop)
                 await spool.empty.wait()
                 for task in background:
@@ -105,10 +115,10 @@ class Archiver:
     async def _upload(self, spool: Spool, maintenance: Maintenance) -> None:
         """Uploads the chunks in order, so that a killed archiver leaves no gap."""
         while True:
-            timeline, name, data = await spool.oldest()
+            timeline, name, key, data = await spool.oldest()
             try:
                 async with asyncio.timeout(UPLOAD_SECONDS + len(data) / UPLOAD_BYTES_PER_SECOND):
-                    await store_chunk(self._store, timeline, name, data, self._settings.key)
+                    await store_chunk(self._store, timeline, name, data, key)
             except (StoreError, TimeoutError) as error:
                 self.state.report("StorageFailed", str(error) or f"an upload to {self._store.location} timed out")
                 maintenance.on_rejected(timeline, name)

@@ -1,6 +1,7 @@
 """Saves the log for an archiver that cannot list its store yet, and therefore does not know where its archive ends.
 
 The backlog starts with the oldest entry that a member has. The follower later skips what the archive already holds.
+The pages outlive the archiver. They are not encrypted, because the next archiver must read them.
 A saved page never counts as confirmed, so it can neither start a timeline nor claim a time (safety rule 54, archives).
 """
 
@@ -24,45 +25,65 @@ from oarlock.storage.compressed import zstd
 
 class Backlog:
     def __init__(self, directory: Path, settings: ArchiverSettings, state: ArchiverState) -> None:
-        self._stash, self._settings, self._state = Stash(directory), settings, state
-        self._pages: deque[tuple[int, Stashed]] = deque()  # Each page has the index of its last entry.
+        self._stash, self._settings, self._state = Stash(directory, f"backlog-{settings.archive_id}"), settings, state
+        self._pages: deque[Stashed] = deque()  # The label of a page is the index of its last entry.
+        self._last: int | None = None  # the index from which the collection continues
+
+    async def adopt(self) -> None:
+        """Adds the pages that earlier archivers of the same archive have collected."""
+        for stashed in await asyncio.to_thread(self._stash.adopt):
+            self._append(stashed)
+
+    def abandon(self) -> None:
+        self._stash.abandon()
 
     async def collect(self, members: Members) -> None:
         """Runs until it is canceled."""
         while True:
-            if self._state.backlog_bytes >= self._settings.spool_bytes or not await self.poll(members):
+            is_full = self._state.backlog_bytes + self._state.spool_bytes >= self._settings.spool_bytes
+            if is_full or not await self.poll(members):
                 await asyncio.sleep(self._settings.poll_seconds)
 
     async def poll(self, members: Members) -> bool:
         """Asks the members in turn until one is up to date. Returns True if more entries may be ready."""
+        has_gap = False
         for url in members.urls:
             with suppress(CallError, OSError):
-                page = await members.page(url, self._pages[-1][0] if self._pages else await _find_start(members, url))
+                page = await members.page(url, await _find_start(members, url) if self._last is None else self._last)
                 if page.entries:
-                    stashed = await asyncio.to_thread(self._save, page)
-                    self._pages.append((page.entries[-1].index, stashed))
-                    self._state.backlog_bytes += stashed.size
+                    self._append(await asyncio.to_thread(self._save, page))
                     return page.entries[-1].index < page.applied.index
                 if page.entries is not None and page.is_confirmed:
                     return False
+                has_gap |= page.is_confirmed
             members.demote(url)
+        if has_gap:  # A second archiver may have stored the missing entries, so the later ones are still useful.
+            self._last = None
         return False
 
     async def take(self, after: int) -> LogPage | None:
         """Removes and returns the page that continues after an index, if there is one. Raises OSError."""
         while self._pages:
-            last, stashed = self._pages.popleft()
+            stashed = self._pages.popleft()
             self._state.backlog_bytes -= stashed.size
-            if last > after:
+            await asyncio.to_thread(self._stash.release, stashed)  # The file stays open, so the page is still readable.
+            if int(stashed.label) > after:
                 return _continuing(await asyncio.to_thread(_load, stashed), after)
         return None
 
-    def clear(self) -> None:
-        self._pages.clear()
-        self._state.backlog_bytes = 0
+    async def clear(self) -> None:
+        pages, self._pages, self._last, self._state.backlog_bytes = self._pages, deque(), None, 0
+        if pages:
+            await asyncio.to_thread(self._stash.release, *pages)
+
+    def _append(self, stashed: Stashed) -> None:
+        self._pages.append(stashed)
+        self._last = int(stashed.label)
+        self._state.backlog_bytes += stashed.size
 
     def _save(self, page: LogPage) -> Stashed:
-        return self._stash.put(zstd.compress(msgspec.msgpack.encode(page), level=1))
+        assert page.entries
+        return self._stash.put(str(page.entries[-1].index), zstd.compress(msgspec.msgpack.encode(page), level=1))
 
 
 def _load(stashed: Stashed) -> LogPage:

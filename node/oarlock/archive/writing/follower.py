@@ -10,12 +10,13 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
 from oarlock.archive.catalog import Catalog
 from oarlock.archive.formats import FORMAT, Chunk, pack_chunk, wall_time
-from oarlock.archive.names import split_timeline, timeline_name
+from oarlock.archive.names import ChunkName, split_timeline, timeline_name
 from oarlock.archive.writing.backlog import Backlog
 from oarlock.archive.writing.clock import MAX_SKEW_MS
 from oarlock.archive.writing.members import Members
@@ -94,13 +95,18 @@ class Position:
         return chunk
 
 
-def stored_positions(catalog: Catalog) -> dict[str, Position]:
-    """Returns where the newest branch of each cluster ends. The key is the name of the cluster's first branch."""
+def stored_positions(catalog: Catalog, waiting: Iterable[tuple[str, ChunkName]]) -> dict[str, Position]:
+    """Returns where the newest branch of each cluster ends once the `waiting` chunks are uploaded.
+
+    The key is the name of the cluster's first branch.
+    """
+    chunks = {timeline.name: timeline.chunks for timeline in catalog.timelines}
+    for name, chunk in waiting:
+        chunks.setdefault(name, []).append(chunk)
     positions = {}
-    for timeline in sorted(catalog.timelines, key=lambda timeline: split_timeline(timeline.name)):
-        if end := max(timeline.chunks, key=lambda chunk: (chunk.last, chunk.time_ms), default=None):
-            position = Position(timeline.name, end.last_entry, end.revision, end.time_ms)
-            positions[split_timeline(timeline.name)[0]] = position
+    for name in sorted(chunks, key=split_timeline):
+        if end := max(chunks[name], key=lambda chunk: (chunk.last, chunk.time_ms), default=None):
+            positions[split_timeline(name)[0]] = Position(name, end.last_entry, end.revision, end.time_ms)
     return positions
 
 
@@ -109,7 +115,7 @@ class Follower:
         self, members: Members, catalog: Catalog, spool: Spool, settings: ArchiverSettings, state: ArchiverState
     ) -> None:
         self._members, self._spool, self._settings, self._state = members, spool, settings, state
-        self._positions = stored_positions(catalog)
+        self._positions = stored_positions(catalog, spool.chunks)
         # Without a quorum, a surviving member can still complete the newest timeline.
         self._position = max(self._positions.values(), key=lambda position: position.time_ms, default=None)
         self._sealed_at = time.monotonic()
@@ -136,6 +142,7 @@ class Follower:
             if position.is_urgent or position.memory_bytes >= self._settings.chunk_bytes:
                 await self._seal()
             if self._spool.is_full:
+                await self._seal()  # The backlog no longer has these entries, and the archiver may end while it waits.
                 await self._spool.empty.wait()
 
     async def poll(self) -> bool:

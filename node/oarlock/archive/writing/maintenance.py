@@ -15,7 +15,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from oarlock.archive.catalog import WRONG_TIME_MS, Catalog, Timeline
-from oarlock.archive.errors import ArchiveError
+from oarlock.archive.errors import ArchiveError, EncryptionRequired
 from oarlock.archive.names import BASE_REQUEST, BaseName, ChunkName, Name, compact_time
 from oarlock.archive.objects import create_object, load_catalog, read_text
 from oarlock.archive.scratch import scratch_directory
@@ -65,18 +65,31 @@ class Maintenance:
         self._next_hour, self._hour_offset = now_ms() // 3_600_000 - 1, now_ms() / 1000 - time.monotonic()
 
     async def open(self) -> Catalog:
-        """Lists the archive, and checks the chunks from which the archiver would continue. Raises StoreError."""
-        catalog = await load_catalog(self._store)
+        """Lists the archive, and checks the chunks from which the archiver would continue.
+
+        Raises StoreError or EncryptionRequired.
+        """
+        catalog = await self._list()
+        if catalog.is_encrypted and not self._settings.recipients:
+            log.warning("archive_encryption_ended", location=self._store.location)
         if catalog.timelines:
             timeline = catalog.timelines[-1]
-            if timeline.chunks and timeline.chunks[-1].encrypted and not self._settings.recipients:
-                log.warning("archive_encryption_ended", timeline=timeline.name)
             if await self._check(timeline, timeline.chunks[-NEWEST_CHUNKS:]):
                 catalog = await load_catalog(self._store)
         if catalog.timelines:
             await self._observe(catalog.timelines[-1], listed_after=0)
         else:
             self._state.is_restorable, self._state.why_unrestorable = False, "the first base is not stored yet"
+        return catalog
+
+    async def _list(self) -> Catalog:
+        """Raises StoreError or EncryptionRequired.
+
+        The archiver never takes a public key from the store, because anyone who can write there could replace it.
+        """
+        catalog = await load_catalog(self._store)
+        if catalog.is_encrypted and not (self._settings.recipients or self._settings.ends_encryption):
+            raise EncryptionRequired(self._store.location)
         return catalog
 
     def on_rejected(self, timeline: str, chunk: ChunkName) -> None:
@@ -139,7 +152,7 @@ class Maintenance:
         state.protect(0)
 
     async def run(self) -> None:
-        """Runs until it is canceled. Raises NotOwner."""
+        """Runs until it is canceled. Raises NotOwner or EncryptionRequired."""
         await self._due.wait()
         delay = RETRY_SECONDS
         while True:
@@ -247,7 +260,7 @@ class Maintenance:
 
     async def _survey(self) -> Catalog:
         name, uploaded, note = self._state.timeline, self._uploaded, self._settings.note
-        catalog = await load_catalog(self._store)
+        catalog = await self._list()
         if (timeline := catalog.timeline(name)) is None:
             self._lose_bases("no intact base is stored yet")
             return catalog

@@ -9,11 +9,12 @@ import tempfile
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
+from urllib.parse import parse_qsl
 
 import typer
 
 from oarlock.archive.encryption import parse_recipients
-from oarlock.archive.errors import ArchiveError
+from oarlock.archive.errors import ArchiveError, EncryptionRequired
 from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.base import system
 from oarlock.cli.backup.archive_access import ArchiveArgument, open_store
@@ -57,6 +58,14 @@ def run(
         list[str] | None,
         typer.Option(help="Encrypt to this age public key. Repeat the option for several keys.", show_default=False),
     ] = None,
+    end_encryption: Annotated[
+        bool,
+        typer.Option(
+            "--end-encryption",
+            help="Add unencrypted objects to an archive that has encrypted ones. Without this option or --encrypt-to,"
+            " the archiver refuses such an archive.",
+        ),
+    ] = False,
     owner: Annotated[
         str, typer.Option(help="Name of this installation. An archiver does not use an archive that has another owner.")
     ] = "",
@@ -67,7 +76,8 @@ def run(
     """Copy every write to an archive, until the process is stopped.
 
     The archiver never delays the cluster. If the members or the store are unavailable, it logs the problem and keeps
-    trying. It needs temporary space in TMPDIR: twice the size of the data, and 1 GiB for outages of the store.
+    trying. It needs temporary space in TMPDIR: twice the size of the data, and 1 GiB for outages of the store. The log
+    that waits there for its upload outlives a restart.
 
     Examples:
 
@@ -77,11 +87,15 @@ def run(
     """
     from oarlock.archive.writing.archiver import Archiver
 
+    if end_encryption and encrypt_to:
+        raise CommandError("--end-encryption and --encrypt-to cannot be combined: give only one of them", USAGE)
     settings = ArchiverSettings(
         interval_seconds=interval,
         keep_seconds=keep,
         base_seconds=base_interval,
         recipients=tuple(encrypt_to or ()),
+        ends_encryption=end_encryption,
+        destination=_destination(url),
         owner=argument_text(owner, "--owner").strip(),
         note=argument_text(note, "--note").strip(),
     )
@@ -99,11 +113,24 @@ def run(
     system.return_freed_memory()  # Otherwise, each thread's heap would keep the largest buffers that it has held.
     try:
         asyncio.run(_run_until_signal(archiver, address))
+    except EncryptionRequired as error:
+        raise CommandError(str(error)) from None
     except OSError as error:
         raise CommandError(error.strerror or str(error)) from None
     if archiver.state.spool_bytes or not archiver.state.is_restorable:
         reason = archiver.state.status().message or "an upload had not finished"
+        if archiver.state.spool_bytes or archiver.state.backlog_bytes:
+            reason += f". To upload the waiting log, start the archiver again with TMPDIR={tempfile.gettempdir()}"
         raise CommandError(f"the archive does not have the latest writes: {reason}")
+
+
+def _destination(url: str) -> str:
+    """Returns a text that identifies the archive on this host. Parameters other than the endpoint do not affect it."""
+    if "://" not in url:
+        return os.path.abspath(url)
+    location, _, query = url.partition("?")
+    endpoints = sorted(value for name, value in os.environ.items() if name.startswith("AWS_ENDPOINT"))
+    return " ".join([location.rstrip("/"), dict(parse_qsl(query)).get("endpoint", ""), *endpoints])
 
 
 async def _run_until_signal(archiver: Archiver, address: tuple[str, int] | None) -> None:
