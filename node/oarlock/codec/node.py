@@ -51,6 +51,10 @@ class Withheld(Mismatch):
     """A value is a placeholder for data that a response has withheld."""
 
 
+class UnknownField(Mismatch):
+    """An object has a field that its class does not declare."""
+
+
 def too_deep() -> Mismatch:
     return Mismatch(f"A value can be nested in at most {MAX_DEPTH} levels, and cannot contain itself")
 
@@ -94,6 +98,8 @@ class Mode(msgspec.Struct, frozen=True):
     """True if the JSON is a request with arguments, and False if it is a response with a result."""
     binding: bool = False
     """True if `write` is checking the arguments of a Python call."""
+    strict: bool = False
+    """True for the arguments of a new call, whose records must not have unknown fields."""
     in_model: bool = False
     """If True, the value is part of a pydantic model in a JSON request, or in the arguments of a Python call.
 
@@ -221,9 +227,9 @@ class Node:
                 )
             raise self.unexpected(value)
         try:
-            converted = self.read(wire.decode(pack(value)), CONVERTING)
+            converted = self.read(wire.decode(pack(value)), changed(CONVERTING, strict=mode.strict))
         except Mismatch as error:
-            if mode.lenient and error.path:
+            if mode.lenient and (error.path or type(error) is UnknownField):
                 raise
         except wire.MALFORMED:
             pass

@@ -21,13 +21,14 @@ from oarlock.codec.compiler import Compiler, compile_type, crashes_msgspec, fini
 from oarlock.codec.evolution.fitting import Fitting
 from oarlock.codec.json_schema import Generator, Schema, canonical_schema
 from oarlock.codec.legacy.encoding import LegacySignature, is_immutable, pack
-from oarlock.codec.node import REQUEST, RESPONSE, Mismatch, Mode, Sent, changed, too_deep, walk
+from oarlock.codec.node import REQUEST, RESPONSE, Mismatch, Mode, Node, Sent, changed, too_deep, walk
 from oarlock.codec.results import Results
 from oarlock.codec.types.classes import Declaration
 from oarlock.codec.types.limits import Constrained, Limited
 from oarlock.codec.types.records import MISSING, Field, Fielded, TypedMapping
 from oarlock.codec.types.removal import field_labels
 from oarlock.codec.types.unions import parse_request
+from oarlock.codec.types.unknown_fields import UnknownFields
 from oarlock.codec.values import Converter, Projection
 from oarlock.codec.wire import MAX_DEPTH
 
@@ -35,9 +36,10 @@ Arguments: TypeAlias = dict[str, Any]
 """The validated arguments of a call. Parameters that the caller omitted are not included."""
 
 _BINDING = Mode(quick=True, lenient=True)
-_CHECKING = changed(_BINDING, binding=True)
+_CHECKING = changed(_BINDING, binding=True, strict=True)
 _BOUND = Mode(constraints=True, validators=True)
-_QUERY = changed(REQUEST, text=True)
+_BODY = changed(REQUEST, strict=True)
+_QUERY = changed(_BODY, text=True)
 # msgspec accepts NaN for a Decimal. It can be spelled with a payload, with underscores, or with JSON's escapes.
 _MAY_HAVE_NAN = re.compile(rb"n_*a_*n(?![a-z])|\\u00[4-6]", re.IGNORECASE)
 
@@ -130,6 +132,7 @@ class Signature:
         self._named = canonical.named_classes(nodes)
         self._decode_natively: Callable[[bytes], Any] | None = None
         self._parse_natively: Callable[[bytes], Any] | None = None
+        self._unknown_fields = UnknownFields(self._root) if any(map(_drops_fields, nodes)) else None
         if self.legacy is not None and self._converter.is_native:
             struct_fields: list[Any] = [
                 (f.name, types.get(f.name, Any), *([] if f.required else [UNSET])) for f in fields
@@ -176,8 +179,11 @@ class Signature:
         may_have_nan = self._has_decimals and _MAY_HAVE_NAN.search(body)
         if self._parse_natively is not None and b'"$type"' not in body and not may_have_nan:
             try:
-                return self._provided_arguments(self._parse_natively(body))
-            except wire.MALFORMED:
+                struct = self._parse_natively(body)
+                if self._unknown_fields is not None:
+                    self._unknown_fields.check(msgspec.json.decode(body))
+                return self._provided_arguments(struct)
+            except (Mismatch, *wire.MALFORMED):
                 # The nodes are tried next, because they accept more than msgspec does and produce the error message.
                 pass
         try:
@@ -188,7 +194,7 @@ class Signature:
             ) from None
         if type(data) is not dict:
             raise InvalidArguments("Expected a JSON object with one key for each parameter")
-        return self._parse(data, REQUEST)
+        return self._parse(data, _BODY)
 
     def from_query(self, parameters: Mapping[str, str]) -> Arguments:
         """Validates the query parameters of a URL. Raises InvalidArguments.
@@ -392,6 +398,11 @@ class Signature:
     def describe(self, generator: Generator) -> tuple[Schema, Schema]:
         """Returns the JSON schemas of the parameters and of the result, for the OpenAPI document."""
         return generator.schema(self._root, REQUEST), generator.schema(self._results.root, RESPONSE)
+
+
+def _drops_fields(node: Node) -> bool:
+    """Returns True if msgspec would ignore unknown fields of this type, although the class does not allow them."""
+    return isinstance(node, Fielded) and not node.closed and not node.allows_extra
 
 
 def _parameter(compiler: Compiler, parameter: inspect.Parameter, declared: Any) -> Field:

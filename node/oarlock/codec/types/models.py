@@ -8,7 +8,8 @@ an argument. JSON uses the model's aliases.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import functools
+from collections.abc import Iterable, Iterator
 from typing import Any, Self
 
 import msgspec
@@ -35,6 +36,7 @@ from oarlock.codec.types.classes import CONSTANT_FACTORIES, Declaration
 from oarlock.codec.types.records import MISSING, Field, Record
 from oarlock.codec.types.removal import is_removed
 from oarlock.codec.types.scalars import Constants
+from oarlock.codec.types.unknown_fields import UnknownFields
 from oarlock.codec.types.untyped import ANY, EXTRA_KEY, PRIVATE_KEY, RESPONSE_KEY, UNSET_KEY, with_floats
 from oarlock.codec.types.validators import Validated, pydantic_code
 from oarlock.codec.wire import MAX_DEPTH
@@ -64,6 +66,17 @@ def fields_of(cls: Any) -> dict[str, FieldInfo]:
 
 def _config(cls: Any) -> dict[str, Any]:
     return dict(getattr(cls, "model_config", None) or getattr(cls, "__pydantic_config__", {}))
+
+
+def _accepted_keys(cls: Any, name: str, info: FieldInfo) -> Iterator[tuple[Any, bool]]:
+    """Yields each key from which pydantic reads a field, and whether the key holds the field's value directly."""
+    config = _config(cls)
+    alias = info.validation_alias if config.get("validate_by_alias", True) else None
+    if alias is None or config.get("validate_by_name") or config.get("populate_by_name"):
+        yield name, True
+    for choice in alias.choices if isinstance(alias, pydantic.AliasChoices) else [alias] if alias else []:
+        path = choice.path if isinstance(choice, pydantic.AliasPath) else [choice]
+        yield path[0], len(path) == 1
 
 
 def _origin(cls: Any) -> Any:
@@ -145,6 +158,20 @@ class Model(Record):
         field.response_key = None if info.exclude else info.serialization_alias or field.name
         field.description = info.description or ""
 
+    @functools.cached_property
+    def request_keys(self) -> dict[Any, Node]:
+        """The keys include those of computed fields, which are ignored, so that a caller can send a response back."""
+        nodes = {field.name: field.node for field in self.fields}
+        keys: dict[Any, Node] = dict.fromkeys((TYPE_KEY, *(field.response_key for field in self.computed)), ANY)
+        for name, info in fields_of(self.cls).items():
+            for key, is_direct in _accepted_keys(self.cls, name, info):
+                keys[key] = nodes.get(name, ANY) if is_direct else ANY
+        return keys
+
+    @functools.cached_property
+    def _unknown_fields(self) -> UnknownFields:
+        return UnknownFields(self)
+
     def computed_fields(self) -> Iterable[tuple[str, str]]:
         """Yields the name and the JSON key of each computed field."""
         for name, decorator in self._model.__pydantic_decorators__.computed_fields.items():
@@ -166,6 +193,8 @@ class Model(Record):
 
     def convert(self, value: Any, depth: int, mode: Mode) -> Any:
         if mode.lenient and type(value) is dict:
+            if mode.strict:
+                self._unknown_fields.check(value)
             return self.write(_run_validation(self.cls, value, mode, as_json=False), depth, mode)
         if type(value) is dict:
             raise self.unexpected(value)
@@ -174,6 +203,8 @@ class Model(Record):
     def write(self, value: Any, depth: int, mode: Mode) -> Any:
         if type(getattr(value, "__pydantic_fields_set__", None)) is withheld.ReceivedFields and mode.binding:
             self._check_excluded(value)
+        if self._is_dataclass and (mode.request or not mode.json):
+            self._check_placeholders(value)
         written = super().write(value, depth, _model_mode(mode))
         if not self.is_variant(value):
             return written
@@ -206,11 +237,25 @@ class Model(Record):
         """Raises Withheld if a model from a response still has a placeholder in an excluded field."""
         for field in self.fields if self.is_variant(value) else ():
             if field.response_key is None and field.name not in value.__pydantic_fields_set__ and not is_removed(field):
-                raise Withheld(
-                    "Responses omit this excluded field, so the model lacks its real value; assign the field, or use a"
-                    " command that changes only the other fields",
-                    f".{field.name}",
-                )
+                raise Withheld(withheld.EXCLUDED, f".{field.name}")
+
+    def _check_placeholders(self, value: Any) -> None:
+        """Works like `_check_excluded` for a pydantic dataclass, which does not record its assigned fields."""
+        for field in self.fields:
+            if field.response_key is None and type(getattr(value, field.name, None)) is withheld.Omitted:
+                raise Withheld(withheld.EXCLUDED, f".{field.name}")
+
+    def _mark_excluded(self, instance: Any) -> None:
+        """Puts placeholders into the excluded fields of a pydantic dataclass from a response.
+
+        A field keeps a value that `__post_init__` has derived from the other fields.
+        """
+        values = self.values_of(instance)
+        for field in self.fields:
+            if field.response_key is None and field.name in values and not is_removed(field):
+                item = values[field.name]
+                if field.is_volatile or field.holds_default(item, values):
+                    self._set(instance, field.name, withheld.Omitted(item))
 
     def _private_attributes(self, value: Any, depth: int, mode: Mode) -> dict[str, Any]:
         """Returns the private attributes that can be stored.
@@ -266,11 +311,19 @@ class Model(Record):
             instance = super().read(data, _restore_mode(self.cls, mode))
         except Mismatch:
             if mode.json and self._serializes:
-                return withheld.with_marks(_run_validation(self.cls, data, mode, as_json=True))
+                return withheld.with_marks(_run_validation(self.cls, data, mode, as_json=True), self._mark_dataclass)
             raise
         if not self._is_dataclass:
             self._restore_state(instance, data, mode)
+        elif mode.json:
+            self._mark_excluded(instance)
         return instance
+
+    def _mark_dataclass(self, value: Any) -> None:
+        for node in walk(self):
+            if isinstance(node, Model) and type(value) is node.cls:
+                node._mark_excluded(value)
+                return
 
     def _restore_state(self, instance: Any, data: dict[Any, Any], mode: Mode) -> None:
         unset = data.get(UNSET_KEY, ())
@@ -298,6 +351,8 @@ class Model(Record):
         pydantic cannot parse Oarlock's JSON for some field types. This method decodes such fields itself, and passes
         the decoded values to pydantic.
         """
+        if mode.strict:
+            self._unknown_fields.check(data)
         if type(data) is not dict or not mode.json:
             return _run_validation(self.cls, data, mode, as_json=mode.json)
         if data.get(TYPE_KEY, self.name) != self.name:
@@ -343,6 +398,10 @@ class Root(Wrapper):
         other.foreign = True
         return other
 
+    @functools.cached_property
+    def _unknown_fields(self) -> UnknownFields:
+        return UnknownFields(self.inner)
+
     def unwrap(self, value: Any) -> Any:
         return value.root
 
@@ -350,6 +409,8 @@ class Root(Wrapper):
         if _origin(type(value)) is not _origin(self._model):
             if not mode.lenient or isinstance(value, pydantic.BaseModel):
                 raise self.unexpected(value)
+            if mode.strict:
+                self._unknown_fields.check(value)
             value = _run_validation(self._model, value, mode, as_json=False)
         return self.inner.write(value.root, depth, _model_mode(mode))
 
@@ -359,6 +420,8 @@ class Root(Wrapper):
             with user_code():
                 return self._model.model_construct(root)
         if mode.json and not mode.text and not _is_foreign(self) and not _contains_label(data):
+            if mode.strict:
+                self._unknown_fields.check(data)
             instance = _run_validation(self._model, data, mode, as_json=True)
         else:
             root = self.inner.read(data, changed(mode, validators=False))

@@ -24,6 +24,7 @@ from oarlock.codec.node import (
     Mode,
     Node,
     Sent,
+    UnknownField,
     Withheld,
     core_of,
     item_step,
@@ -94,7 +95,9 @@ class Fielded(Node):
     mutable = True
     as_array = False
     closed = False
-    """If True, unknown fields in a request are an error."""
+    """True if the class itself forbids unknown fields, which is part of its schema."""
+    allows_extra = False
+    """True if the class explicitly accepts unknown fields in the arguments of a new call."""
     open = False
     """If True, unknown fields are kept in the value instead of being dropped."""
     tag_field: str | None = None
@@ -105,6 +108,14 @@ class Fielded(Node):
     def __init__(self, cls: type, name: str, identity: Any) -> None:
         self.cls, self.name, self.identity, self.classes = cls, name, identity, (cls,)
         self.fields: list[Field] = []
+        config = getattr(cls, "model_config" if hasattr(cls, "model_validate") else "__pydantic_config__", None)
+        self.allows_extra = isinstance(config, dict) and config.get("extra") in ("allow", "ignore")
+
+    @functools.cached_property
+    def request_keys(self) -> dict[Any, Node]:
+        """Maps each key that the JSON of a request may have to the node of its value."""
+        labels = dict.fromkeys((TYPE_KEY, self.tag_field), ANY)
+        return labels | {field.request_key: field.node for field in self.fields}
 
     def children(self) -> Iterable[Node]:
         return [field.node for field in (*self.fields, *self.computed)]
@@ -140,15 +151,17 @@ class Fielded(Node):
     def _read_fields(self, data: Any, mode: Mode) -> dict[str, Any]:
         """Returns the values of the fields that `data` holds."""
         if self.as_array:
-            data = self._by_key(data, mode)
+            if type(data) not in (list, tuple):
+                raise self.unexpected(data, mode)
+            data = self.by_key(data, strict=mode.strict or (self.closed and mode.fresh))
         elif type(data) is not dict:
             raise self.unexpected(data, mode)
         if self.tag_field is not None and data.get(self.tag_field, self.tag) != self.tag:
             raise Mismatch(f"Expected the tag {self.tag!r}", f".{self.tag_field}")
         if mode.request and TYPE_KEY in data and data[TYPE_KEY] != self.name:
             raise Mismatch(f"Expected `{self.name}`, but `{TYPE_KEY}` names a different type")
-        if self.closed and mode.fresh:
-            self._reject_unknown(data, mode)
+        if mode.strict or (self.closed and mode.fresh):
+            self.reject_unknown(data)
         field_values, quick = {}, mode.quick
         for field in self.fields:
             key = field.key_in(mode) if mode.json else field.key
@@ -164,20 +177,19 @@ class Fielded(Node):
                 raise Mismatch(f"Object missing required field `{key}`")
         return field_values
 
-    def _reject_unknown(self, data: dict[Any, Any], mode: Mode) -> None:
-        known_keys = {self.tag_field, TYPE_KEY, *(field.key_in(mode) for field in self.fields)}
-        for key in data:
-            if key not in known_keys:
-                raise Mismatch(f"Object contains unknown field `{key!s:.80}`")
+    def reject_unknown(self, data: dict[Any, Any]) -> None:
+        """Raises UnknownField if the data of a request has an unknown key, unless the class allows that."""
+        if not self.allows_extra and not data.keys() <= self.request_keys.keys():
+            unknown = next(key for key in data if key not in self.request_keys)
+            raise UnknownField(f"Object contains unknown field `{unknown!s:.80}`")
 
-    def _by_key(self, data: Any, mode: Mode) -> dict[Any, Any]:
-        if type(data) not in (list, tuple):
-            raise self.unexpected(data, mode)
+    def by_key(self, data: Any, *, strict: bool) -> dict[Any, Any]:
+        """Names the elements of a record that is encoded as an array."""
         keys = [field.key for field in self.fields]
         if self.tag_field is not None:
             keys.insert(0, self.tag_field)
-        if self.closed and mode.fresh and len(data) > len(keys):
-            raise Mismatch(f"Expected `{self.name}` of at most length {len(keys)}, got length {len(data)}")
+        if strict and not self.allows_extra and len(data) > len(keys):
+            raise UnknownField(f"Expected `{self.name}` of at most length {len(keys)}, got length {len(data)}")
         return dict(zip(keys, data, strict=False))
 
 
@@ -356,7 +368,7 @@ class TypedMapping(Fielded):
         for key, item in value.items():
             node = self._nodes.get(key)
             if node is None:
-                if mode.lenient and not self.closed:
+                if mode.lenient and not self.closed and (self.allows_extra or not mode.strict):
                     continue
                 raise Mismatch(f"The key would be lost; declare it in `{self.name}`", item_step(key))
             try:

@@ -29,6 +29,7 @@ from oarlock.codec.node import (
     Mismatch,
     Mode,
     Node,
+    UnknownField,
     Wrapper,
     changed,
     core_of,
@@ -106,7 +107,8 @@ class Union(Node):
                 try:
                     return candidate, candidate.write(value, depth, attempt)
                 except Mismatch as error:
-                    if candidate in exact or error.path or isinstance(value, candidate.classes):
+                    is_close = error.path or type(error) is UnknownField or isinstance(value, candidate.classes)
+                    if is_close or candidate in exact:
                         errors.append(error)
         raise _deepest_mismatch(errors) or self.unexpected(value)
 
@@ -134,7 +136,7 @@ class Union(Node):
         if type(data) is dict and TYPE_KEY in data:
             return True
         parsed = msgspec.UNSET
-        for rival in self._order_candidates(data, wire.kind_of(data), reading):
+        for rival in self.order_candidates(data, wire.kind_of(data), reading):
             if rival is alternative:
                 return False
             if _is_transparent(rival) and _is_transparent(alternative):
@@ -148,7 +150,7 @@ class Union(Node):
             return True
         return True
 
-    def _order_candidates(self, data: Any, kind: str, mode: Mode) -> list[Node]:
+    def order_candidates(self, data: Any, kind: str, mode: Mode) -> list[Node]:
         """Returns the alternatives that might match the JSON value `data`, in the order in which to try them."""
         ranked = []
         for candidate in self.alternatives:
@@ -173,7 +175,7 @@ class Union(Node):
             return group[data.rank].read(data.data, mode)
         kind = wire.kind_of(data)
         if kind not in self.groups or mode.fresh:
-            return self._first_reader(self._order_candidates(data, kind, mode), data, kind, mode)
+            return self._first_reader(self.order_candidates(data, kind, mode), data, kind, mode)
         return self._first_reader(self.groups[kind][: self._unranked[kind]], data, kind, mode)
 
     def _read_json(self, data: Any, mode: Mode) -> Any:
@@ -184,7 +186,7 @@ class Union(Node):
             alternative = self.alternatives[self.labels.index(data[TYPE_KEY])]
             return alternative.read(content[VALUE_KEY] if content.keys() == {VALUE_KEY} else content, mode)
         kind = "number" if type(data) is Decimal else wire.kind_of(data)
-        candidates = self._order_candidates(data, kind, mode)
+        candidates = self.order_candidates(data, kind, mode)
         if mode.text:
             try:
                 return self._first_reader(candidates, data, kind, changed(mode, text=False))

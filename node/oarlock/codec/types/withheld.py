@@ -1,14 +1,14 @@
 """Converts pydantic's secrets, and marks the placeholders that a client has for the data that a response withholds.
 
 A response masks pydantic's secrets, and omits the fields with `exclude=True`. If the client sent such a model back, the
-placeholders would overwrite the real data. The marks are subclasses of built-in types, so they survive copying and
-pickling, and do not affect equality.
+placeholders would overwrite the real data. The marks survive copying and pickling, and do not affect equality.
 """
 
 from __future__ import annotations
 
 import typing
-from typing import Any
+from collections.abc import Callable
+from typing import Any, Final
 
 import pydantic
 
@@ -16,6 +16,11 @@ from oarlock.codec import wire
 from oarlock.codec.node import Mode, Node, Withheld
 from oarlock.codec.types.traversal import Traversal
 from oarlock.codec.types.untyped import MASK
+
+EXCLUDED: Final = (
+    "Responses omit this excluded field, so the model lacks its real value; assign the field, or use a command that"
+    " changes only the other fields"
+)
 
 
 class MaskText(str):
@@ -32,6 +37,28 @@ class MaskBytes(bytes):
 
 class ReceivedFields(set[str]):
     """The `model_fields_set` of a model whose excluded fields are placeholders, until they are assigned."""
+
+
+class Omitted:
+    """The value of an excluded field in a pydantic dataclass from a response. It equals the field's default.
+
+    The mark is the value itself, so an assignment removes it, and `dataclasses.replace` cannot lose it.
+    """
+
+    def __init__(self, default: object) -> None:
+        self.default = default
+
+    def __eq__(self, other: object) -> bool:
+        return bool(self.default == (other.default if isinstance(other, Omitted) else other))
+
+    def __hash__(self) -> int:
+        return hash(self.default)
+
+    def __bool__(self) -> bool:
+        return bool(self.default)
+
+    def __repr__(self) -> str:
+        return "<excluded from the response; assign it>"
 
 
 def masked(cls: type) -> Any:
@@ -75,12 +102,14 @@ class Hidden(Node):
         return self.cls(self.content.read(data.data if type(data) is wire.Secret else data, mode))
 
 
-def with_marks(model: Any) -> Any:
+def with_marks(model: Any, mark_dataclass: Callable[[Any], None]) -> Any:
     """Marks all placeholders in a model that pydantic itself has parsed from a response."""
 
     def visit(value: Any, path: str) -> Any:
         if isinstance(value, pydantic.BaseModel):
             object.__setattr__(value, "__pydantic_fields_set__", ReceivedFields(value.model_fields_set))
+        elif hasattr(type(value), "__pydantic_fields__"):
+            mark_dataclass(value)
         is_secret = isinstance(value, (pydantic.SecretStr, pydantic.SecretBytes))
         return masked(type(value)) if is_secret and value == masked(type(value)) else value
 
