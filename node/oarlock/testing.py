@@ -104,6 +104,7 @@ def isolated(member: Member[M] | ThreadedMember[M]) -> Iterator[ThreadedMember[M
 class _ErrorRecorder(RuntimeState):
     """A `RuntimeState` that stores the exceptions of commands, timers and migrations instead of logging them."""
 
+    is_local = True
     error: BaseException | None = None
     timer_error: tuple[str, BaseException] | None = None
 
@@ -354,6 +355,8 @@ class LocalMember(Generic[M]):
     def _settle(self) -> None:
         with self._environment.thread_reader() as reader:
             self._executor.settle(reader)
+            while self._machine.index_check_due:
+                self._machine.check_indexes(reader.trees)
 
     def _apply(self, kind: EntryKind, data: bytes) -> list[Result]:
         entry = Entry(self._environment.applied.index + 1, self._term, kind, self._time_ms, data)

@@ -248,10 +248,15 @@ class Calls:
         """Returns the result of a linearizable query."""
         call = query_of(self._runner.machine.cls, query)
         bound = bound_arguments(call, arguments, named)
-        await self.environment(stale=False)
-        outcome = await self._service().evaluate(Group("", call.name), lambda state: call.run_query(state, bound))
-        if (error := outcome.error) is None:
-            return outcome.value
+        timer = _Timer(self._runner.timeout)
+        while True:
+            await self.environment(stale=False)
+            outcome = await self._service().evaluate(Group("", call.name), lambda state: call.run_query(state, bound))
+            if (error := outcome.error) is None:
+                return outcome.value
+            awaits_index = type(error) is VersionNotActive and is_temporary(error)
+            if not awaits_index or not await timer.pause(self._runner.running_node()):
+                break
         if is_a(error, Rejected, VersionNotActive):
             raise error
         if is_a(error, RequestError):

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple, Protocol
 
 from oarlock.machine.command import MEMBER, Command, Result
+from oarlock.machine.interface import Trees
 from oarlock.machine.thread_reader import ThreadReader
 
 NEVER_MS: Final = 1 << 62
@@ -179,6 +180,13 @@ class Executor(Protocol):
 
 class ExecutingMachine(Protocol):
     """A state machine whose commands only the leader executes. Its `executes_since` attribute is nonzero."""
+
+    @property
+    def index_check_due(self) -> bool:
+        """True if `check_indexes` has work to do."""
+
+    def check_indexes(self, trees: Trees) -> None:
+        """Does one short step of comparing the indexes with this member's code. It only reads."""
 
     def executor(self, term: int) -> Executor:
         """Returns a new Executor for the leader of `term`.

@@ -156,8 +156,8 @@ class Driver:
         )
         self.execution: ExecutionCoordinator | None = None
         if machine.executes_since:
-            thread, new_executor = user_threads.commands(loop, self.wake), cast(ExecutingMachine, machine).executor
-            self.execution = ExecutionCoordinator(context, replica, self.state, thread, new_executor)
+            thread, executing = user_threads.commands(loop, self.wake), cast(ExecutingMachine, machine)
+            self.execution = ExecutionCoordinator(context, replica, self.state, thread, executing)
         self._configure_replica()
         self.data.start(recovered)
         self.wake()

@@ -68,6 +68,15 @@ class TypedMachine:
         """Returns the object that executes commands while this member is the leader of `term`."""
         return TypedExecutor(self.runtime, term)
 
+    @property
+    def index_check_due(self) -> bool:
+        """True if `check_indexes` has work to do."""
+        return self.runtime.index_check_due
+
+    def check_indexes(self, trees: Trees) -> None:
+        """Does one short step of comparing the indexes with this member's functions, if those may have changed."""
+        self.runtime.check_indexes(trees)
+
     def check(self, trees: Trees) -> None:
         """Raises `CannotApply` if this member's class is incompatible with the cluster's active class version."""
         function_digests(self.cls)  # This caches the digests at startup, before any command can change a global.
@@ -133,11 +142,14 @@ class TypedMachine:
         """Returns a function that works like `view` in any thread, and reads only from the source that it is given."""
         current, stored = metadata.read_metadata(trees), StoredRows(trees)
         active = self.runtime.active_versions.for_version(current.version, metadata.read_encoded_schema(trees), stored)
+        if active.check.indexes:
+            active = self.runtime.check_indexes(trees)
+            active = active.trusting(active.check.matching)
         active.check_defaults(stored)
+        seed = str(current.commands) if self.runtime.is_local else None
 
         def create(source: RowSource) -> Machine:
-            rows = Rows(source, writable=False)
-            context = Context(current.commands, time_ms / 1000, wall_ms / 1000, current.version, str(current.commands))
-            return self.cls._at(rows, context, active.index_buffer(rows))
+            context = Context(current.commands, time_ms / 1000, wall_ms / 1000, current.version, seed)
+            return active.instance(Rows(source, writable=False), context)
 
         return create

@@ -39,6 +39,10 @@ class TypedSession:
         self._execution = self._stored_execution = metadata.read_execution(trees)
         self._parts = StagedParts(trees)
         self.changes = 0
+        self._check = machine.active_versions.check
+        self._writes = self._check.collector() if self._check is not None and self._check.indexes else None
+        if self._writes is not None:
+            self._state.rows.on_write = self._writes.add
 
     @cached_property
     def _legacy(self) -> LegacySession:
@@ -117,7 +121,12 @@ class TypedSession:
         return Result(executed.status, self._state.revision, executed.body)
 
     def finish(self) -> None:
+        digest_before = self._state.digest
         self._state.finish()
+        if self._check is not None and self._writes is not None:
+            self._check.applied(self._writes, digest_before, self._state.digest)
+        if self._state.changed.everything:
+            self._machine.has_new_schema = True
         if self._execution != self._stored_execution:
             metadata.write_execution(self._state.trees, self._execution)
         for listener in self._machine.on_changes:

@@ -99,7 +99,7 @@ def machine_error(call: Call, result: Result) -> Error | None:
         case Status.NOT_YET:
             return not_yet_error(result)
         case Status.UNKNOWN_COMMAND:
-            return VersionNotActive(failure.message)
+            return VersionNotActive(failure.message, failure.code)
         case Status.TIMED_OUT:
             return MachineError(failure.message, code=failure.code)
     reason = f"the command {call.name} raised {failure.message} and changed nothing"

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import random
+import secrets
 from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
+from hashlib import blake2b
 from typing import Any, Protocol
 from uuid import UUID
 
@@ -27,19 +29,22 @@ class Context:
 
     __slots__ = (
         "_index",
+        "_is_repeatable",
         "_random",
         "_scheduler",
         "_seed",
         "_time",
+        "_uuids",
         "_wall_time",
         "_was_counted",
         "_was_timed",
         "version",
     )
 
-    def __init__(self, index: int, time: float, wall_time: float, version: int, seed: str) -> None:
+    def __init__(self, index: int, time: float, wall_time: float, version: int, seed: str | None) -> None:
+        """With a `seed`, all random values are repeatable. Without one, they come from a secret of this call."""
         self._index, self._time, self._wall_time, self.version = index, time, wall_time, version
-        self._seed = seed
+        self._seed, self._is_repeatable, self._uuids = seed, seed is not None, 0
         self._random: random.Random | None = None
         self._scheduler: Scheduler | None = None
         self._was_timed = False  # whether the result may change although no row changes
@@ -74,18 +79,32 @@ class Context:
 
     @property
     def random(self) -> random.Random:
-        """A random number generator that is seeded for each command, which makes tests with `LocalMember` repeatable.
+        """A random number generator with a new secret seed for each call. In `LocalMember`, it is repeatable.
 
-        The seed is predictable, so do not use this generator for secrets.
+        Many outputs of one call reveal its other outputs, so create secrets with `uuid` or the module `secrets`.
         """
         self._was_counted = True
         if self._random is None:
-            self._random = random.Random(self._seed)
+            self._random = random.Random(self._get_seed())
         return self._random
 
     def uuid(self) -> UUID:
-        """Returns a new version 4 UUID, which is generated with `self.context.random`."""
-        return UUID(int=self.random.getrandbits(128), version=4)
+        """Returns a new version 4 UUID, which cannot be guessed. In `LocalMember`, it is repeatable."""
+        if self._is_repeatable:
+            return UUID(int=self.random.getrandbits(128), version=4)
+        self._was_counted = True
+        self._uuids += 1
+        digest = blake2b(b"%d" % self._uuids, key=self._get_seed().encode(), digest_size=16).digest()
+        return UUID(bytes=digest, version=4)
+
+    def _get_seed(self) -> str:
+        if self._seed is None:
+            self._seed = secrets.token_hex(32)
+        return self._seed
+
+    def _rewind(self) -> None:
+        """Lets a second run of the command get the same random values."""
+        self._random, self._uuids = None, 0
 
     def after(
         self,

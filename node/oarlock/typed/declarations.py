@@ -10,7 +10,6 @@ import functools
 import inspect
 import sys
 import typing
-import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, NamedTuple
@@ -18,13 +17,11 @@ from typing import Any, NamedTuple
 import msgspec
 
 from oarlock.codec.types.removal import without_mark
-from oarlock.typed import class_constants
 from oarlock.typed.calls import Call, mark_of
-from oarlock.typed.class_constants import GuardedAttribute
 from oarlock.typed.indexes.index import Index, IndexField
 from oarlock.typed.tables import Field, Table, TableField, Value, ValueField, format_type
 
-Declaration = Field | Index[Any, Any] | Call | GuardedAttribute
+Declaration = Field | Index[Any, Any] | Call
 
 
 class Declarations(NamedTuple):
@@ -32,7 +29,6 @@ class Declarations(NamedTuple):
     indexes: dict[str, IndexField]
     commands: dict[str, Call]
     queries: dict[str, Call]
-    guarded: dict[str, GuardedAttribute]
 
 
 class LegacyDeclarations(NamedTuple):
@@ -90,9 +86,6 @@ def _annotated_declaration(cls: type, name: str, declared: Any, *, in_mixin: boo
         if not isinstance(initial, Value):
             raise TypeError(f"a Value needs an initial value; write `{name}: {format_type(declared)} = Value(...)`")
         return ValueField(name, declared, initial.default, in_mixin=in_mixin)
-    if class_constants.looks_like_state(declared, initial):
-        warnings.warn(class_constants.warning(cls.__name__, name), stacklevel=4)
-        return GuardedAttribute(name, initial)
     return None
 
 
@@ -106,7 +99,7 @@ def resolve(cls: type, layers: Sequence[tuple[type, Mapping[str, Declaration]]])
     for base, own in layers:
         for name in [name for name in declarations if name in vars(base) and name not in own]:
             earlier, member = declarations[name], vars(base)[name]
-            if isinstance(member, (Field, IndexField, GuardedAttribute)):
+            if isinstance(member, (Field, IndexField)):
                 continue  # This descriptor was installed for an inherited declaration.
             if isinstance(earlier, Call) and inspect.isfunction(member):
                 with _name_attribute_in_errors(base, name):
@@ -125,7 +118,6 @@ def resolve(cls: type, layers: Sequence[tuple[type, Mapping[str, Declaration]]])
         },
         {name: declaration for name, declaration in calls.items() if declaration.mark.kind == "command"},
         {name: declaration for name, declaration in calls.items() if declaration.mark.kind == "query"},
-        {name: declaration for name, declaration in declarations.items() if isinstance(declaration, GuardedAttribute)},
     )
 
 

@@ -7,7 +7,6 @@ import sys
 from typing import Any, ClassVar, Self
 
 from oarlock.typed.calls import Call
-from oarlock.typed.class_constants import GuardedAttribute
 from oarlock.typed.command_context import Context
 from oarlock.typed.declarations import Declaration, LegacyDeclarations, own_declarations, resolve
 from oarlock.typed.indexes.index import IndexBuffer, IndexField
@@ -22,9 +21,15 @@ class Machine:
     Declarations are inherited from all base classes, including mixins. Oarlock creates a new instance for each command
     or read, so a subclass cannot define `__init__` or set attributes. Defining an invalid subclass raises `TypeError`.
 
-    An annotated mutable attribute, such as `seen: dict[str, int] = {}`, is not replicated. It causes a warning, and a
-    command that changes it fails. Commands, queries, validators and migrations each run in a copy of the `decimal`
-    context of the module that defines the class. A `read` block uses the caller's context.
+    Any other class attribute is a constant. A command or a migration that changes one, or a container, a record or an
+    instance of your own class in it, fails and the change is undone. A change to a global variable, a closure or a
+    helper's default argument may be a cache, so it only logs `state_not_replicated`. Global variables, and attributes
+    with more than 100 elements, are checked in a sample of the calls, but in every call in `LocalMember`. Oarlock does
+    not check queries, generators, a library's objects such as loggers and queues, or the variables of other classes
+    and modules.
+
+    Commands, queries, validators and migrations each run in a copy of the `decimal` context of the module that defines
+    the class. A `read` block uses the caller's context.
     """
 
     version: ClassVar[int] = 1
@@ -39,7 +44,6 @@ class Machine:
     _indexes: ClassVar[dict[str, IndexField]] = {}
     _commands: ClassVar[dict[str, Call]] = {}
     _queries: ClassVar[dict[str, Call]] = {}
-    _guarded: ClassVar[dict[str, GuardedAttribute]] = {}
     _legacy_declarations: ClassVar[LegacyDeclarations] = LegacyDeclarations({}, {})
     # `decimal` has a context for each thread. The code of the class runs in a copy of this one on every thread.
     _decimal_context: ClassVar[decimal.Context] = decimal.DefaultContext
@@ -60,8 +64,8 @@ class Machine:
             (base, base._own if issubclass(base, Machine) else own_declarations(base, scope, in_mixin=True))
             for base in reversed(cls.__mro__[:-1])
         ]
-        cls._fields, cls._indexes, cls._commands, cls._queries, cls._guarded = resolve(cls, layers)
-        for name, descriptor in (cls._fields | cls._indexes | cls._guarded).items():
+        cls._fields, cls._indexes, cls._commands, cls._queries = resolve(cls, layers)
+        for name, descriptor in (cls._fields | cls._indexes).items():
             setattr(cls, name, descriptor)
 
     @classmethod

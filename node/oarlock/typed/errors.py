@@ -6,10 +6,13 @@ from oarlock.errors import Error
 
 
 class VersionNotActive(Error):
-    """The call needs a version of the class that is not active yet. It can be retried after the rolling update."""
+    """The call needs a version of the class that is not active yet. It can be retried after the rolling update.
 
-    def __init__(self, message: str) -> None:
-        super().__init__(message, code="version_not_in_force", retryable=True, status=503)
+    The code is `not_ready` if the call only has to wait until the member has checked an index.
+    """
+
+    def __init__(self, message: str, code: str = "version_not_in_force") -> None:
+        super().__init__(message, code=code, retryable=True, status=503)
 
 
 class CannotStore(ValueError):
@@ -17,6 +20,14 @@ class CannotStore(ValueError):
 
     The error message is returned to the client. It names the field that failed, but never includes a row's content.
     """
+
+
+class IndexMismatch(RuntimeError):
+    """The entries of an index differ from the results of its function. The message is returned to the client."""
+
+
+class NotReplicated(TypeError):
+    """A command or a migration has changed a class attribute. The message is returned to the client."""
 
 
 class CannotActivate(Exception):

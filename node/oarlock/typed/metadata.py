@@ -107,16 +107,18 @@ def write_schema(trees: Trees, schema: Mapping[str, str]) -> None:
 class WritableState:
     """The rows and the counters within one write transaction. `finish` writes the counters and the digest."""
 
-    __slots__ = ("changed", "commands", "failed", "revision", "rows", "trees", "version")
+    __slots__ = ("changed", "commands", "digest", "failed", "revision", "rows", "trees", "version")
 
     def __init__(self, trees: Trees) -> None:
         before = read_metadata(trees)
         self.trees = trees
         self.revision, self.commands = before.revision, before.commands
         self.version, self.failed = before.version, before.failed
+        self.digest = before.digest
         self.changed = ChangedKeys()
         self.rows = RowWriter(trees, before.digest, self.changed)
 
     def finish(self) -> None:
-        head = TypedMetadata(self.revision, self.commands, self.version, self.failed, self.rows.finish())
+        self.digest = self.rows.finish()
+        head = TypedMetadata(self.revision, self.commands, self.version, self.failed, self.digest)
         write_metadata(self.trees, head)

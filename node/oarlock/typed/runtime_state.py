@@ -5,19 +5,24 @@ Nothing here is replicated. The command thread updates the statistics, and the e
 
 from __future__ import annotations
 
+import decimal
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 
 from oarlock.base.event_logging import log
+from oarlock.machine.interface import Trees
+from oarlock.typed import metadata
 from oarlock.typed.blocked_calls import BlockedCalls
 from oarlock.typed.definition import Machine
-from oarlock.typed.errors import CannotActivate, VersionNotActive
+from oarlock.typed.errors import CannotActivate, NotReplicated, VersionNotActive
 from oarlock.typed.rows.changed_keys import ChangedKeys
+from oarlock.typed.rows.stored import StoredRows
 from oarlock.typed.timers import Timer
+from oarlock.typed.unreplicated.guard import StateGuard
 from oarlock.typed.user_errors import describe
-from oarlock.typed.versions.active_version import ActiveVersions
+from oarlock.typed.versions.active_version import ActiveVersion, ActiveVersions
 
 SLOW_SECONDS = 0.1
 LOGGED_TIMER_FAILURES = 100  # the limit per minute for each command and event, unless the timer is removed
@@ -48,6 +53,9 @@ class RuntimeState:
     log failures.
     """
 
+    is_local = False
+    """True in `LocalMember`, where random values are repeatable and no check is sampled."""
+
     def __init__(
         self,
         cls: type[Machine],
@@ -57,6 +65,8 @@ class RuntimeState:
         self.cls, self.skip, self.clock = cls, skip, work_clock
         self.times = {name: CommandTimings() for name in cls._commands}
         self.active_versions = ActiveVersions(cls)
+        self.has_new_schema = True  # whether `check_indexes` has yet to see the active schema
+        self.guard = self.new_guard()
         self.blocked = BlockedCalls()
         self.activation_failures = 0
         self._logged_failures: dict[tuple[str, str], tuple[float, int]] = {}  # the start of the minute, and the count
@@ -64,6 +74,24 @@ class RuntimeState:
         # This holds the name, the index and the start time of the running call from before cluster version 3.
         self.running_legacy_call: tuple[str, int, float] | None = None
         self.on_changes: list[Callable[[ChangedKeys], None]] = []  # called just before a transaction commits
+
+    def new_guard(self) -> StateGuard:
+        return StateGuard(self.cls, checks_every_call=self.is_local)
+
+    @property
+    def index_check_due(self) -> bool:
+        check = self.active_versions.check
+        return bool(self.cls._indexes) and (self.has_new_schema or (check is not None and check.is_due))
+
+    def check_indexes(self, trees: Trees) -> ActiveVersion:
+        """Returns the active version, after one step of any check of its indexes. Call it on the event loop."""
+        current, stored = metadata.read_metadata(trees), StoredRows(trees)
+        active = self.active_versions.for_version(current.version, metadata.read_encoded_schema(trees), stored)
+        self.has_new_schema = False
+        if active.check.indexes:
+            with decimal.localcontext(self.cls._decimal_context):
+                active.check.step(stored, current.digest, self.clock)
+        return active
 
     def failing_periodic_commands(self, time_ms: int) -> tuple[str, ...]:
         return tuple(name for name in self.cls._commands if time_ms < self.times[name].failing_until_ms)
@@ -119,7 +147,7 @@ class RuntimeState:
         self.activation_failures += 1
         if version == self.cls.version:
             reason = f"it raised {type(error).__name__}; the log event migration_failed has the traceback"
-            if type(error) in (CannotActivate, VersionNotActive):  # The messages of other errors may contain data.
+            if type(error) in (CannotActivate, NotReplicated, VersionNotActive):  # Other messages may contain data.
                 reason = describe(error, str)
             self.activation_failure = f"version {version} of {self.cls.__name__} could not be activated: {reason}"
         with suppress(BaseException):

@@ -313,7 +313,10 @@ class Field:
                 if isinstance(declared := vars(base).get("_own", {}).get(self.name), Field):
                     return declared.__get__(machine, owner)
             raise AttributeError(f"{owner.__name__!r} object has no attribute {self.name!r}")
-        bound = machine.__dict__[self.name] = self._bind(machine._rows)
+        rows: Rows = machine._rows
+        if rows.unusable and self.name in rows.unusable:
+            raise rows.unusable[self.name]()
+        bound = machine.__dict__[self.name] = self._bind(rows)
         return bound
 
     def _bind(self, rows: Rows) -> object:

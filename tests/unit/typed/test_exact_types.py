@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from oarlock import Machine, Table, Value, command
+from oarlock import Machine, MachineError, Table, Value, command
 from oarlock.machine import CannotApply
 from oarlock.testing import LocalMember
 
@@ -75,7 +75,8 @@ def test_a_removed_table_keeps_its_exact_type():
             member.upgrade(type("Store", (Machine,), {"version": number}))
         with pytest.raises(CannotApply, match="rows"):
             member.upgrade(store(4, datetime))
-        member.upgrade(store(4, str))
+        with pytest.raises(MachineError, match="still has the data"):
+            member.upgrade(store(4, str))
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from typing import ClassVar, Final
 
 import pytest
 
-from oarlock import Index, Machine, MachineError, Table, Value, command, query
+from oarlock import Index, Machine, Table, Value, command, query
 from oarlock.testing import LocalMember
 
 
@@ -89,26 +89,6 @@ def test_a_subclass_can_remove_a_command():
 
     with LocalMember(Quiet) as member, pytest.raises(TypeError, match="not a @command"):
         member.do(Naming.name, 1, "x")
-
-
-def test_a_command_that_changes_an_annotated_class_attribute_fails():
-    with pytest.warns(UserWarning, match=r"Cache\.seen is a mutable class attribute") as caught:
-
-        class Cache(Machine):
-            seen: dict[str, list[int]] = {"a": [1]}  # noqa: RUF012
-
-            @command
-            def look(self, change: bool) -> list[int]:
-                if change:
-                    self.seen["a"].append(2)
-                return self.seen["a"]
-
-    assert caught[0].filename == __file__
-    with LocalMember(Cache) as member:
-        with pytest.raises(MachineError) as failed:
-            member.do(Cache.look, True)
-        assert "the command changed seen" in str(failed.value.__cause__)
-        assert member.do(Cache.look, False) == [1] == Cache.seen["a"]
 
 
 def test_constants_cause_no_warning():

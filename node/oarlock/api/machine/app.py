@@ -53,7 +53,7 @@ from oarlock.service.types import Freshness
 from oarlock.typed import TypedMachine
 from oarlock.typed.call_encoding import machine_error
 from oarlock.typed.calls import Call
-from oarlock.typed.errors import VersionNotActive
+from oarlock.typed.errors import IndexMismatch, VersionNotActive
 from oarlock.typed.log_entries import decode_failure
 from oarlock.typed.user_errors import is_a, is_ctrl_c, plain_rejection, valid_text
 
@@ -235,7 +235,8 @@ def call_error(call: Call, error: BaseException) -> Exception:
         log.error("query_failed", query=call.name, exc_info=error)
     else:
         log.error("command_failed", command=call.name, exc_info=error)
-    return ApiError("machine_error", f"the {call.mark.kind} {call.name} failed; see this member's log for the cause")
+    cause = error if type(error) is IndexMismatch else "see this member's log for the cause"
+    return ApiError("machine_error", f"the {call.mark.kind} {call.name} failed; {cause}")
 
 
 def _command_response(call: Call, result: Result, wait_order: int = 0) -> Response:

@@ -37,6 +37,7 @@ def activation_changes(active: ActiveVersion, source: RowSource, context: Contex
     if active.is_adopted and not active.is_older:
         return changes  # Only the digests of the index functions are recorded.
     active.check_defaults(source)
+    _check_dropped_names(active)
     # Generated defaults are stored first, so that the migration and the indexes see their final values.
     for field in _changed_fields(active):
         changes.write(generated_defaults(field, changes))
@@ -82,12 +83,21 @@ def _run_migration(cls: type[Machine], old: int, source: RowSource, context: Con
                 raise CannotActivate(f"{cls.__name__}.migrate cannot be async; remove the keyword `async`")
             for _ in steps if inspect.isgenerator(steps) else ():
                 pass
-        for attribute in cls._guarded.values():
-            attribute.check(state)
         return rows.changes()
     finally:
         if rows.failure is not None:
             raise rows.failure
+
+
+def _check_dropped_names(active: ActiveVersion) -> None:
+    """Raises CannotActivate if the rows of a dropped table or value would reappear."""
+    for name in active.dropped:
+        if not active.cls._fields[name].is_removed:
+            raise CannotActivate(
+                f"version {active.cls.version} declares {name}, which still has the data that an earlier version left"
+                f" behind; use a different name, or first deploy a version that declares {name} as `Removed[...]`,"
+                " whose `migrate` can copy any data that you need"
+            )
 
 
 def _check_removed_tables(cls: type[Machine], schema: Mapping[str, str], source: RowSource) -> None:

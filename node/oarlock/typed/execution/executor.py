@@ -29,7 +29,7 @@ from oarlock.typed.rows.source import RowSource
 from oarlock.typed.rows.stored import RoundRows, StoredRows
 from oarlock.typed.runtime_state import RuntimeState
 from oarlock.typed.timers import TIMERS
-from oarlock.typed.versions.compatibility import is_recorded
+from oarlock.typed.versions.compatibility import unrecorded_functions
 
 # At most this many unapplied rounds may contain timers or other background work, so that a backlog of timers does not
 # delay clients.
@@ -74,7 +74,9 @@ class TypedExecutor:
         self._base: Base | None = None
         self._latest_version = 0  # the latest class version that is active or has failed
         self._schema = b""
-        self._is_recorded = False
+        self._is_adopted = False
+        self._unrecorded: set[str] = set()  # the indexes for which the schema has a different digest
+        self._confirmed: frozenset[str] = frozenset()
         self._plan: _Plan | None = None
         self._clients_first = False
         self._due_ms, self._postponed, self._retry_ms = 0, Postponed(), 0
@@ -113,7 +115,9 @@ class TypedExecutor:
         self.resets += is_broken
         if is_broken or not self._schema or (expected is not None and expected.is_large):
             self._schema = metadata.read_encoded_schema(reader.trees)
-            self._is_recorded = is_recorded(self._machine.cls, metadata.decode_schema(self._schema))
+            active = self._machine.check_indexes(reader.trees)
+            self._is_adopted = active.is_adopted
+            self._unrecorded = unrecorded_functions(self._machine.cls, active.schema)
             self._due_ms, self._postponed = 0, Postponed()
             self.waits.wake_all()
 
@@ -142,11 +146,18 @@ class TypedExecutor:
         if `class_due` is higher than the latest version that was activated or failed to activate. The leader also
         activates its version a second time if the first activation was before cluster version 3. This second activation
         converts the stored state to the format of cluster version 3. An activation without any changes to rows records
-        the digests of the leader's index functions.
+        the digests of the leader's index functions, once the indexes have passed their check.
         """
         assert self._base is not None, "settle comes first"
         is_own_version = self._base.version == self._machine.cls.version
-        return class_due > self._latest_version or (is_own_version and not self._is_recorded)
+        has_digests = bool(self._unrecorded) and not self._unrecorded.isdisjoint(self._confirmed_indexes())
+        return class_due > self._latest_version or (is_own_version and (has_digests or not self._is_adopted))
+
+    def _confirmed_indexes(self) -> frozenset[str]:
+        """Returns the indexes that have matched at any time in this term, in which no other function can write."""
+        if (check := self._machine.active_versions.check) is not None and not check.matching <= self._confirmed:
+            self._confirmed |= check.matching
+        return self._confirmed
 
     def due_ms(self, class_due: int, *, own_work: bool) -> int:
         due_ms = self._retry_ms if self._needs_activation(class_due) else NEVER_MS
@@ -166,12 +177,16 @@ class TypedExecutor:
         assert self._base is not None, "settle comes first"
         machine, stored = self._machine, RoundRows(reader.trees, reader.lock)
         active = machine.active_versions.for_version(self._base.version, self._schema, stored)
-        writer = RoundWriter(self._term, self._serials, self._base, Overlay(self._source(stored)), assignment)
+        if active.check.indexes:  # Other members trust the recorded digest, so it must change before any entry does.
+            confirmed = self._confirmed_indexes()
+            active = active.trusting(confirmed if active.is_older else confirmed - self._unrecorded)
+        rows = Overlay(self._source(stored))
+        writer = RoundWriter(self._term, self._serials, self._base, rows, assignment, is_repeatable=machine.is_local)
         runner = RoundRunner(machine, active, reader, writer, assignment)
         plan = self._plan = _Plan(runner, self._due_ms, self._postponed)
         if self._needs_activation(assignment.class_due) and self._retry_ms <= assignment.time_ms:
             started_at = machine.clock()
-            if not runner.activate():
+            if not runner.activate(self._unrecorded - self._confirmed):
                 plan.retry_ms = assignment.time_ms + max(
                     RETRY_MS, int((machine.clock() - started_at) * 1000 * RETRY_FACTOR)
                 )

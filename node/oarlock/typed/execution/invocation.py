@@ -20,7 +20,7 @@ from oarlock.errors import NotYet, Rejected
 from oarlock.machine.command import Status
 from oarlock.typed.calls import Call
 from oarlock.typed.command_context import Context
-from oarlock.typed.errors import CannotStore, VersionNotActive
+from oarlock.typed.errors import CannotStore, IndexMismatch, NotReplicated, VersionNotActive
 from oarlock.typed.indexes.index import IndexBuffer
 from oarlock.typed.indexes.partial_reads import MissedChange
 from oarlock.typed.log_entries import encode_failure
@@ -55,7 +55,8 @@ def invoke(
     if not first.generated or outcome.error is not None or all(part.is_default for part in first.generated):
         return outcome
     assignments = Assignments(first.generated)
-    second, context._random = ActiveForm(active, assignments), None
+    second = ActiveForm(active, assignments)
+    context._rewind()
     repeated = _invoke_once(second, source, call, arguments, context, keyed=keyed)
     # The runs also differ if the command is random or returns a whole row, so its code must name the field too.
     used = active.used_names(call) if repeated != outcome else ()
@@ -94,8 +95,10 @@ def failure(error: BaseException, index: int) -> Outcome:
         rejection = plain_rejection(error)
         return Outcome(status, encode_failure(rejection.code, rejection.message, index), [], error)
     description = f"ValueError ({error})" if type(error) is CannotStore else type(error).__name__
-    if type(error) is MissedChange:
+    if type(error) in (MissedChange, IndexMismatch):
         description = f"RuntimeError ({error})"
+    elif type(error) is NotReplicated:
+        description = f"TypeError ({error})"
     return Outcome(Status.FAILED, encode_failure("machine_error", description, index), [], error)
 
 
@@ -116,8 +119,8 @@ def _run(form: ActiveForm, rows: Rows, call: Call, encoded: bytes, context: Cont
     if call.name not in active.unrestricted:
         form.arguments(call, arguments)
     allow_timers(context, rows, form)
-    indexes = active.index_buffer(rows)
-    state = active.cls._at(rows, context, indexes)
+    state = active.instance(rows, context)
+    indexes = state._index_buffer
     try:
         if form.assignments is None:
             result = signature.run(state, arguments)
@@ -130,8 +133,6 @@ def _run(form: ActiveForm, rows: Rows, call: Call, encoded: bytes, context: Cont
         _verify_index_reads(active, call, indexes)
         raise
     _verify_index_reads(active, call, indexes)
-    for attribute in active.cls._guarded.values():
-        attribute.check(state)
     try:
         body, changes = signature.encode_result(result), rows.changes()
     except ValueError as error:

@@ -6,6 +6,7 @@ nothing else. A round changes nothing outside its `RoundRunner`, so it can be ab
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -32,6 +33,7 @@ from oarlock.typed.log_entries import (
     encode,
     encode_failure,
 )
+from oarlock.typed.rows.overlay import Overlay
 from oarlock.typed.rows.reads import RecordingRows
 from oarlock.typed.rows.source import RowSource
 from oarlock.typed.runtime_state import SLOW_SECONDS, RuntimeState
@@ -71,14 +73,14 @@ class RoundRunner:
         self.waiters: list[Waiter] = []
         self._reader = reader
 
-    def activate(self) -> bool:
+    def activate(self, unconfirmed: Collection[str]) -> bool:
         """Runs any migration to this member's class version, and prepares the log entry that activates that version.
 
-        Returns False if the version cannot be activated.
+        Returns False if the version cannot be activated. The indexes in `unconfirmed` keep their recorded digests.
         """
         cls, writer = self.machine.cls, self.writer
         try:
-            changes = activation_changes(self.active, writer.rows, writer.context(cls.version))
+            changes = self._activation_changes()
         except BaseException as error:
             if self._reader.closed or is_a(error, *DAMAGE_ERRORS):
                 raise
@@ -87,11 +89,21 @@ class RoundRunner:
         writes = ((key, None, value) for key, value in changes.rows.items())
         migrates = 0 < self.active.version < cls.version
         migration = writer.executed("", Status.OK, b"", writes, counts=migrates)
-        writer.round.activation = encode(
-            VersionEntry(cls.version, next_schema(cls, self.active.version, self.active.schema), migration)
-        )
+        schema = next_schema(cls, self.active.version, self.active.schema, unconfirmed)
+        writer.round.activation = encode(VersionEntry(cls.version, schema, migration))
         writer.is_large = True
         return True
+
+    def _activation_changes(self) -> Overlay:
+        guard, writer = self.machine.new_guard(), self.writer  # A new guard samples nothing.
+        watches = guard.before("migrate")
+        try:
+            changes = activation_changes(self.active, writer.rows, writer.context(self.machine.cls.version))
+        finally:
+            error = guard.after("migrate", watches)
+        if error is not None:
+            raise error
+        return changes
 
     def run_commands(self, unapplied: Unapplied) -> None:
         writer, clock = self.writer, self.machine.clock
@@ -188,10 +200,12 @@ class RoundRunner:
                 active.check_defaults(source)
             except VersionNotActive as error:
                 return failure(error, context.index)
+        watches = machine.guard.before(call.name)
         started_at, self.running = machine.clock(), Running(call.name, arguments)
         try:
             outcome = invoke(active, source, call, arguments, context, keyed=keyed)
         finally:
+            unreplicated = machine.guard.after(call.name, watches)
             seconds = machine.clock() - started_at
             if seconds >= SLOW_SECONDS:
                 self.slow = self.running
@@ -199,7 +213,7 @@ class RoundRunner:
             machine.record_time(call.name, context.index, seconds)
         if self._reader.closed:
             raise RuntimeError("the round has been abandoned")
-        return outcome
+        return outcome if unreplicated is None or outcome.error is not None else failure(unreplicated, context.index)
 
 
 def _not_yet(outcome: Outcome, index: int, pause_ms: int) -> Result:

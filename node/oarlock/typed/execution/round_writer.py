@@ -26,7 +26,16 @@ class RoundWriter:
     version of the state.
     """
 
-    def __init__(self, term: int, serials: Iterator[int], base: Base, rows: Overlay, assignment: Assignment) -> None:
+    def __init__(
+        self,
+        term: int,
+        serials: Iterator[int],
+        base: Base,
+        rows: Overlay,
+        assignment: Assignment,
+        *,
+        is_repeatable: bool,
+    ) -> None:
         self.round = Round()
         self.base, self.rows = base, rows
         self.keys: dict[str, None] = {}  # the idempotency keys that get a record
@@ -34,12 +43,12 @@ class RoundWriter:
         self.is_large = False  # If this is set, the round must end, and must be applied before the next one starts.
         self._term, self._serials = term, serials
         self._time, self._wall_time = assignment.time_ms / 1000, assignment.wall_ms / 1000
-        self._seed = f"{term} {assignment.wall_ms}"
+        self._seed = f"{term} {assignment.wall_ms}" if is_repeatable else None
 
     def context(self, version: int) -> Context:
         """Returns the context for the next command."""
         index = self.base.commands + 1
-        return Context(index, self._time, self._wall_time, version, f"{index} {self._seed}")
+        return Context(index, self._time, self._wall_time, version, self._seed and f"{index} {self._seed}")
 
     def add(
         self, command: Command, position: int, name: str, status: Status, body: bytes, changes: Changes, *, counts: bool

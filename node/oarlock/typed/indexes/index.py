@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar
 
 from oarlock.errors import Rejected
-from oarlock.typed.errors import VersionNotActive
+from oarlock.typed.errors import IndexMismatch, VersionNotActive
 from oarlock.typed.indexes.function_digest import analyze
 from oarlock.typed.indexes.index_key_types import key_type
 from oarlock.typed.indexes.partial_reads import MissedChange, PartialReads
@@ -68,8 +68,9 @@ class Index(Generic[K, V]):
     loaded rows for changes, but after a million checks it skips most of them, and logs `index_checks_limited`. The
     command then fails if a skipped row has moved into a range that was read, unless that change was later overwritten.
 
-    During a rollout, Oarlock detects a changed function by its bytecode and the helpers and constants that it names. A
-    function that uses more than about 100,000 objects always counts as changed.
+    Oarlock detects a changed function by its bytecode and the helpers and constants that it names. A function that uses
+    more than about 100,000 objects always counts as changed. If `version` is unchanged, each member then checks the
+    whole index before it uses it.
     """
 
     def __init__(self, table: str, key: Callable[[V], object], *, unique: bool = False) -> None:
@@ -270,8 +271,8 @@ class IndexField:
         reason = f"two rows of {self.table.name} would have the key {key!r} in the unique index {self.name}"
         return Rejected(reason, code="unique_violation")
 
-    def mismatch(self) -> RuntimeError:
-        return RuntimeError(
+    def mismatch(self) -> IndexMismatch:
+        return IndexMismatch(
             f"the index {self.name} does not match its function; the function must depend only on the value, and a"
             " changed function needs a higher `version` of the class, which rebuilds the index"
         )

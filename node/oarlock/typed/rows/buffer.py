@@ -9,7 +9,7 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Final, Protocol
 
 import lmdb
@@ -79,12 +79,15 @@ class Rows:
         "on_decode",
         "on_reuse",
         "source",
+        "unusable",
         "writable",
     )
 
     def __init__(self, source: RowSource, *, writable: bool, legacy: bool = False) -> None:
         self.source, self.writable, self.legacy = source, writable, legacy
         self.is_legacy_class = False
+        # This maps the name of each table or value that the call must not use to a function that creates the error.
+        self.unusable: Mapping[str, Callable[[], Exception]] | None = None
         self.failure: Exception | None = None
         self.closed_reason = ""  # the error message for reads after the transaction has been closed
         # This callback receives the table, the key and the new value of each assignment.

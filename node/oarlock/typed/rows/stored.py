@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Callable
 from typing import Final
 
 from oarlock.machine.interface import Trees
@@ -80,6 +81,7 @@ class RowWriter(StoredRows):
         self._digest = int.from_bytes(digest, "big")
         self._length_changes: dict[bytes, int] = {}
         self._changed = changed
+        self.on_write: Callable[[bytes, bytes | None], None] | None = None  # receives each key and its previous value
         self._running_sum = running_sum(trees, ROWS, self._digest)
 
     def length(self, table: bytes) -> int:
@@ -102,6 +104,8 @@ class RowWriter(StoredRows):
             self._length_changes[table] = self._length_changes.get(table, 0) + (1 if before is None else -1)
         if self._changed is not None:
             self._changed.add(key)
+        if self.on_write is not None:
+            self.on_write(key, before)
 
     def finish(self) -> bytes:
         """Stores the new row count of each table, and returns the digest of the state after all writes."""

@@ -8,28 +8,31 @@ retryable error. `active_form.py` converts everything else to the active version
 
 from __future__ import annotations
 
+import copy
 import decimal
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
 from oarlock.codec import Arguments, Misfit, Projection, same_defaults
 from oarlock.typed.calls import Call
+from oarlock.typed.command_context import Context
 from oarlock.typed.definition import Machine
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.indexes.function_digest import analyze
 from oarlock.typed.indexes.index import IndexBuffer, IndexField
+from oarlock.typed.indexes.index_check import IndexCheck, entry_matches
 from oarlock.typed.metadata import decode_schema
 from oarlock.typed.rows.buffer import Rows
 from oarlock.typed.rows.source import RowSource, end_of_table
 from oarlock.typed.tables import Field, TableField
-from oarlock.typed.user_errors import is_ctrl_c
 from oarlock.typed.versions.compatibility import (
     DELETED,
     EXECUTED,
     FUNCTION,
     INHERITED,
+    RETIRED,
     comparable_schemas,
     kind_of,
     stored_types,
@@ -86,6 +89,17 @@ class ActiveVersion:
         self.restricted_tables: tuple[str, ...] = ()
         with decimal.localcontext(cls._decimal_context):
             self._sort_indexes(source)
+        usable = [index for indexes in self._indexes.values() for index in indexes]
+        self.check = IndexCheck(
+            [index for index in usable if not index.digest or schema.get(FUNCTION + index.name) != index.digest]
+        )
+        # This class declares these tables and values again, although they still have the rows from before a version
+        # dropped them. The values create the error for a call that uses them.
+        self.dropped: dict[str, Callable[[], Exception]] = {
+            name: partial(self.not_active_error, f"{name}, which has the data of a dropped declaration, is new")
+            for name, field in cls._fields.items()
+            if RETIRED + name in schema and source.first(field.prefix, end_of_table(field.prefix)) is not None
+        }
 
     def _row_form(self, field: Field) -> RowForm | None:
         if DELETED + field.name in self.schema or (self.is_older and field.name not in self.schema):
@@ -128,7 +142,26 @@ class ActiveVersion:
             return partial(self.not_active_error, f"the index {index} has no recorded function, and may have changed")
         return self._unusable.get(index)
 
-    def index_buffer(self, rows: Rows) -> IndexBuffer | None:
+    def trusting(self, confirmed: Collection[str]) -> ActiveVersion:
+        """Returns the object with which to run calls. `confirmed` names the indexes that have passed `check`.
+
+        Calls cannot read the other indexes in that check, or write to their tables.
+        """
+        if not (waiting := [index for index in self.check.indexes if index.name not in confirmed]):
+            return self
+        restricted = copy.copy(self)
+        restricted._unusable = dict(self._unusable)
+        for index in waiting:
+            for key in (index.name, index.table.prefix):
+                restricted._unusable.setdefault(key, partial(self.check.error_of, index))
+        return restricted
+
+    def instance(self, rows: Rows, context: Context) -> Machine:
+        """Creates the instance of the class for one command or query."""
+        rows.unusable = self.dropped
+        return self.cls._at(rows, context, self._index_buffer(rows))
+
+    def _index_buffer(self, rows: Rows) -> IndexBuffer | None:
         """Creates the `IndexBuffer` through which one command or query uses the indexes.
 
         Returns None if there are no indexes. If `rows` is writable, the buffer updates the index entries whenever the
@@ -219,23 +252,10 @@ def value_schema(schema: str) -> str:
 
 
 def _matches_sample(index: IndexField, source: RowSource) -> bool:
-    """Detects a changed index function by recomputing the first and the last entry of the index.
-
-    Returns False if a recomputed entry differs from the stored entry.
-    """
-    low, high, table = index.prefix, end_of_table(index.prefix), index.table
-    for entry in (source.first(low, high), source.last(low, high)):
-        if entry is not None:
-            row = table.prefix + index.table_key(entry)
-            data = source.get(row) or b""
-            try:
-                if index.entry(row, table.codec.decode(data)) != entry:
-                    return False
-            except BaseException as error:
-                if is_ctrl_c(error):
-                    raise
-                return False
-    return True
+    """Recomputes the first and the last entry of the index, which may reveal a change that the digest misses."""
+    low, high = index.prefix, end_of_table(index.prefix)
+    entries = (source.first(low, high), source.last(low, high))
+    return all(entry is None or entry_matches(index, source, entry) for entry in entries)
 
 
 class ActiveVersions:
@@ -244,6 +264,12 @@ class ActiveVersions:
     def __init__(self, cls: type[Machine]) -> None:
         self._cls = cls
         self._latest: tuple[int, bytes, ActiveVersion] | None = None
+
+    @property
+    def check(self) -> IndexCheck | None:
+        """The check of the indexes for the cached version."""
+        latest = self._latest
+        return None if latest is None else latest[2].check
 
     def for_version(self, version: int, encoded_schema: bytes, source: RowSource) -> ActiveVersion:
         latest = self._latest

@@ -8,19 +8,20 @@ cluster version 3 or later, it also has these kinds of entries:
   had to execute every command. Stricter compatibility rules apply to such an old schema, because all members had to
   compute identical results.
 * An entry that starts with RETIRED has the type of a table or value that the class has removed. The rows of the removed
-  table or value are kept, so its name can never be reused for a different type.
+  table or value are kept, so its name cannot be used again until a version has declared it as `Removed`.
 * An entry that starts with EXACT has the exact schema of a table or value, including a removed one. The ordinary entry
   is less precise, because it must keep the format of release 0.2.0. For example, that format does not distinguish `str`
   from `datetime`.
 * An entry that starts with DELETED names a table or value that the class declares as `Removed`. Its rows have been
   deleted, so a later version can use the name for any type.
 * An entry that starts with FUNCTION has the digest of an index function. Release 0.3.0 ignores these entries, and does
-  not write them. A leader that runs the active version adds them, or replaces them if its own digests differ.
+  not write them. A leader that runs the active version adds or replaces a digest after it has checked the whole
+  index, and before it writes to the index's table.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final, Literal
 
 from oarlock.codec import can_read
@@ -67,10 +68,13 @@ def comparable_schemas(field: Field, active: Mapping[str, str]) -> tuple[str, st
     return stored_types(active).get(field.name, field.schema), field.schema
 
 
-def next_schema(cls: type[Machine], version: int, active: Mapping[str, str]) -> dict[str, str]:
+def next_schema(
+    cls: type[Machine], version: int, active: Mapping[str, str], unconfirmed: Collection[str] = ()
+) -> dict[str, str]:
     """Returns the schema to store when `cls` becomes the active class.
 
-    `version` and `active` are the version number and the schema of the class that has been active until now.
+    `version` and `active` are the version number and the schema of the class that has been active until now. The
+    indexes in `unconfirmed` keep their entries, unless the activation rebuilds them.
     """
     retired = {
         RETIRED + name: type_schema for name, type_schema in stored_types(active).items() if name not in cls._fields
@@ -82,7 +86,10 @@ def next_schema(cls: type[Machine], version: int, active: Mapping[str, str]) -> 
             del exact[EXACT + name]
             retired[DELETED + name] = ""
     executed = active.get(EXECUTED, INHERITED) if version == cls.version else ""
-    return cls._schema() | retired | exact | function_digests(cls) | {EXECUTED: executed}
+    digests = function_digests(cls)
+    if version == cls.version and EXECUTED in active:
+        digests |= {FUNCTION + name: active.get(FUNCTION + name, "") for name in unconfirmed}
+    return cls._schema() | retired | exact | digests | {EXECUTED: executed}
 
 
 def function_digests(cls: type[Machine]) -> dict[str, str]:
@@ -90,9 +97,9 @@ def function_digests(cls: type[Machine]) -> dict[str, str]:
     return {FUNCTION + name: index.digest for name, index in cls._indexes.items()}
 
 
-def is_recorded(cls: type[Machine], schema: Mapping[str, str]) -> bool:
-    """Returns True if a leader that runs the active version as `cls` has nothing to add to the schema."""
-    return EXECUTED in schema and function_digests(cls).items() <= schema.items()
+def unrecorded_functions(cls: type[Machine], schema: Mapping[str, str]) -> set[str]:
+    """Returns the names of the indexes for which `schema` has a different digest than `cls`, or none."""
+    return {name.removeprefix(FUNCTION) for name, _ in function_digests(cls).items() - schema.items()}
 
 
 def check_version(cls: type[Machine], version: int, schema: Mapping[str, str]) -> None:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 from dataclasses import dataclass
 
 import pytest
 
-from oarlock import Index, Machine, MachineError, Rejected, Table, command, query
+from oarlock import Error, Index, Machine, MachineError, Rejected, Table, command, query
 from oarlock.testing import LocalMember
+from oarlock.typed import TypedMachine
+from oarlock.typed.indexes.index_check import STEP_KEYS
 
 
 @dataclass
@@ -175,3 +178,30 @@ def test_a_changed_index_function_without_a_new_version_fails_with_an_explanatio
 def test_an_index_of_an_unknown_table_is_rejected_at_definition():
     with pytest.raises(TypeError, match="there is no table 'word' to index; the tables are: words"):
         version(1, order=Index("word", len))
+
+
+def test_a_large_index_is_checked_in_short_steps_and_again_for_an_unknown_state():
+    def fill(self) -> None:
+        self.words.update({key: f"word{key}" for key in range(10_000)})
+
+    calls = itertools.count()
+
+    def refactored(word):
+        next(calls)
+        return word
+
+    with LocalMember(first := version(1, order=Index("words", str), fill=command(fill))) as member:
+        member.do(first.fill)
+        follower = TypedMachine(version(1, order=Index("words", refactored), fill=command(fill)))
+        for _ in range(2):
+            steps = []
+            with member._environment.reader() as trees:
+                with pytest.raises(Error, match="checking the whole index"):
+                    follower.view(trees, 0).order.first()
+                while follower.index_check_due:
+                    before = next(calls)
+                    follower.check_indexes(trees)
+                    steps.append(next(calls) - before - 1)
+                assert len(follower.view(trees, 0).order) == 10_000
+            assert max(steps) <= STEP_KEYS < 19_000 < sum(steps)
+            member.do(first.put, 1, "unseen")  # The follower gets this state as if from a snapshot.

@@ -7,7 +7,7 @@ from uuid import UUID, uuid4
 import pytest
 from tests.unit.typed.support import failing, notes, rows
 
-from oarlock import Index, Machine, MachineError, Table, Value, command
+from oarlock import Error, Index, Machine, MachineError, Removed, Table, Value, command
 from oarlock.machine import CannotApply
 from oarlock.testing import LocalMember
 from oarlock.typed.execution import default_fill
@@ -94,7 +94,50 @@ def test_a_table_and_a_command_can_be_removed_and_the_rows_are_not_deleted(last)
         member.upgrade(dropping(last + 1))
         with pytest.raises(CannotApply, match="use a new name"):
             member.upgrade(dropping(last + 2, old=str))
-        member.upgrade(dropping(last + 2, old=int))
+        with pytest.raises(MachineError, match=r"declares old, which still has the data .* `Removed"):
+            member.upgrade(dropping(last + 2, old=int))
+        rescuing = {"__annotations__": {"kept": Table[str, int], "old": Removed[Table[str, int]]}}
+        member.upgrade(dropping(last + 2, **rescuing, migrate=lambda self, _: self.kept.update(self.old.items())))
+        member.upgrade(dropping(last + 3, old=int))
+        with member.read() as state:
+            assert (dict(state.kept), dict(state.old)) == ({"a": 7}, {})
+
+
+def test_a_dropped_table_and_value_cannot_be_read_before_the_activation():
+    def release(number, **members):
+        def fill(self) -> None:
+            self.old["a"] = 1
+            self.limit.set(1)
+
+        annotations = {"old": Table[str, int], "limit": Value[int], "unused": Table[str, int]}
+        return dropping(number, __annotations__=annotations, limit=Value(0), fill=command(fill), **members)
+
+    with LocalMember(first := release(1)) as member:
+        member.do(first.fill)
+        member.upgrade(dropping(2, migrate=lambda self, _: self.kept.update(a=1)))
+        member.upgrade(release(3), activate=False)
+        with member.read() as state:
+            assert not state.unused
+            for name in ("old", "limit"):
+                with pytest.raises(Error, match=f"{name}, which has the data of a dropped declaration"):
+                    getattr(state, name)
+
+
+def test_a_dropped_table_without_rows_can_be_declared_again():
+    with LocalMember(dropping(1, old=int)) as member:
+        member.upgrade(dropping(2))
+        member.upgrade(third := dropping(3, old=int))
+        member.do(third.put_old, 7)
+
+
+def test_a_table_that_an_earlier_release_has_revived_keeps_its_rows(monkeypatch):
+    with LocalMember(first := dropping(1, old=int)) as member:
+        member.do(first.put_old, 7)
+        member.upgrade(dropping(2))
+        with monkeypatch.context() as patch:
+            patch.setattr("oarlock.typed.execution.activation._check_dropped_names", lambda active: None)
+            member.upgrade(dropping(3, old=int))
+        member.upgrade(dropping(4, old=int))
         with member.read() as state:
             assert state.old["a"] == 7
 

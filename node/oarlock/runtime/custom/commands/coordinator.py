@@ -7,12 +7,11 @@ iteration. The coordinator creates a `Pipeline` for each term in which this memb
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from contextlib import suppress
 
 from oarlock.base.event_logging import log
 from oarlock.machine.errors import DAMAGE_ERRORS, ReaderUnavailable
-from oarlock.machine.execution import ALL_TICKETS, NEVER_MS, Executor, Ticket
+from oarlock.machine.execution import ALL_TICKETS, NEVER_MS, ExecutingMachine, Executor, Ticket
 from oarlock.peers.messages import ClusterTime, ExecutionMessage, StopWaiting, Wake
 from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
@@ -23,6 +22,7 @@ from oarlock.runtime.custom.commands.cluster_clock import ANNOUNCE_SECONDS, Clus
 from oarlock.runtime.custom.commands.command_thread import CommandThread, Job
 from oarlock.runtime.custom.commands.pipeline import Pipeline, RoundFailed
 from oarlock.runtime.custom.commands.tickets import MAX_WAITING, Tickets
+from oarlock.runtime.custom.index_checks import IndexChecks
 from oarlock.runtime.custom.old_states import OldStates
 from oarlock.runtime.replica.forwarding import PendingWrite
 from oarlock.runtime.replica.replica import Replica
@@ -56,10 +56,11 @@ class ExecutionCoordinator:
         replica: Replica,
         state: StateFile,
         thread: CommandThread,
-        new_executor: Callable[[int], Executor],
+        machine: ExecutingMachine,
     ) -> None:
         self.tickets = Tickets(context.loop, context.host.rng.getrandbits(56), self._on_ticket_canceled)
-        self._context, self._replica, self._state, self._new_executor = context, replica, state, new_executor
+        self._context, self._replica, self._state, self._new_executor = context, replica, state, machine.executor
+        self._index_checks = IndexChecks(context, state, machine)
         self.class_versions = ClassVersions(context, replica, state)
         self.old_states = OldStates(context, replica, state)
         self._now = context.host.monotonic
@@ -126,6 +127,7 @@ class ExecutionCoordinator:
 
     def applied(self) -> None:
         """Called after entries have been applied. Schedules an iteration if the leader was waiting for them."""
+        self._index_checks.schedule()
         pipeline = self._pipeline
         if self._replica.core.role is Role.LEADER and (pipeline is None or pipeline.awaits_applying):
             self._context.wake()
@@ -224,6 +226,7 @@ class ExecutionCoordinator:
         Commands that are not in the log go back to the queue, so that the replica can reject them when it stops.
         """
         self._end_term()
+        self._index_checks.stop()
         if self._orphan is not None and self._orphan[0].outcome is None:
             self._thread.interrupt()
         self._thread.close()
@@ -237,6 +240,7 @@ class ExecutionCoordinator:
     def tick(self, now: float) -> None:
         replica, core = self._replica, self._replica.core
         self._check_time_limit(now)
+        self._index_checks.schedule()
         self.class_versions.update()
         if core.role is not Role.LEADER or not replica.writes.executes:
             if self._pipeline is not None:
