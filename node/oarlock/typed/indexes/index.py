@@ -19,11 +19,11 @@ from oarlock.typed.indexes.function_digest import analyze
 from oarlock.typed.indexes.index_key_types import key_type
 from oarlock.typed.indexes.partial_reads import MissedChange, PartialReads
 from oarlock.typed.keys import key_codec
-from oarlock.typed.keys.key_prefixes import prefix_checker
+from oarlock.typed.keys.key_prefixes import key_checker, prefix_checker
 from oarlock.typed.pages import Page, decode_cursor, encode_cursor
 from oarlock.typed.rows.buffer import ABSENT, RAW, Rows
 from oarlock.typed.rows.source import Changes, table_of
-from oarlock.typed.tables import Prefix, TableField, keys_between, range_of
+from oarlock.typed.tables import Prefix, TableField, format_type, keys_between, range_of
 
 if TYPE_CHECKING:
     import typing_extensions
@@ -60,8 +60,8 @@ class Index(Generic[K, V]):
     values that it has modified in place. A new index, or a change to the function, needs a higher `Machine.version`.
     For type checkers, you can annotate the attribute with the table's types, as `Index[int, Job]`.
 
-    Only a `prefix` is checked against the type of the index key, and a computed key needs a return annotation for that
-    check. A complete key, a `start` or a `stop` of the wrong type selects the wrong rows, or none.
+    A key, a `prefix`, a `start` or a `stop` of the wrong type raises `TypeError`. If the function computes its key from
+    more than fields and tuples, give it a return annotation, because Oarlock cannot check the type otherwise.
 
     To process a large batch, iterate once, because repeated calls of `first` take quadratic time. If a command loads
     more than 1,000 rows, assign each modified value immediately, as in `self.jobs[key] = job`. Each read checks the
@@ -124,7 +124,7 @@ class Index(Generic[K, V]):
             raise Rejected(f"the limit of a page must be at least 1, not {limit}", code="invalid_page")
         field, (low, high) = self._field, self._range(prefix, start, stop)
         if matching is not None:
-            exact = field.prefix + key_codec.encode(matching)
+            exact = self._encode(matching, field.accepts_key)
             if len(exact) >= MAX_ENTRY_BYTES:
                 return Page([], None)
             low, high = max(low, exact), min(high, exact + b"\xff")
@@ -145,7 +145,7 @@ class Index(Generic[K, V]):
 
     def matching(self, key: object, *, limit: int | None = None, reverse: bool = False) -> Iterator[tuple[K, V]]:
         """Yields the table's `(key, value)` pairs whose index key equals `key`."""
-        low = self._field.prefix + key_codec.encode(key)
+        low = self._encode(key, self._field.accepts_key)
         if len(low) >= MAX_ENTRY_BYTES:
             return iter(())
         return self._rows_between(low, low + b"\xff", limit, reverse=reverse)
@@ -190,10 +190,23 @@ class Index(Generic[K, V]):
                 ' pass a tuple with the types of their first elements, as in prefix=("ann",)'
             )
         if start is not None:
-            low = max(low, field.prefix + key_codec.encode(start))
+            low = max(low, self._encode(start, field.accepts_bound))
         if stop is not None:
-            high = min(high, field.prefix + key_codec.encode(stop))
+            high = min(high, self._encode(stop, field.accepts_bound))
         return low, high
+
+    def _encode(self, key: object, accepts: Callable[[Any], bool]) -> bytes:
+        """Returns the position of an index key among the entries. Raises TypeError if the key has the wrong type."""
+        field = self._field
+        encoded = field.prefix + key_codec.encode(key)
+        if not accepts(key):
+            entry = self._buffer.entries.first(*range_of(field.prefix, None))
+            if entry is None or field.accepts_key(field.index_key(entry)):  # Otherwise, the annotation is wrong.
+                raise TypeError(
+                    f"the index {field.name} has keys of type {format_type(field.key_type)}, which cannot be compared"
+                    f" with this {type(key).__name__}; pass a value of that type, or use `prefix` for a part of a key"
+                )
+        return encoded
 
     def _rows_between(self, low: bytes, high: bytes, limit: int | None, *, reverse: bool) -> Iterator[tuple[K, V]]:
         for entry in _limited(self._buffer.scan(self._field, low, high, reverse=reverse), limit):
@@ -233,8 +246,20 @@ class IndexField:
         return analyze(self.declared._function, self.table.codec.declared_classes()).digest
 
     @functools.cached_property
+    def key_type(self) -> Any:
+        return key_type(self.declared._function, self.table.codec.root)
+
+    @functools.cached_property
     def accepts_prefix(self) -> Callable[[Any], bool]:
-        return prefix_checker(key_type(self.declared._function, self.table.codec.root))
+        return prefix_checker(self.key_type)
+
+    @functools.cached_property
+    def accepts_key(self) -> Callable[[Any], bool]:
+        return key_checker(self.key_type, is_bound=False)
+
+    @functools.cached_property
+    def accepts_bound(self) -> Callable[[Any], bool]:
+        return key_checker(self.key_type, is_bound=True)
 
     def __get__(self, machine: Any, owner: type) -> Any:
         if machine is None:
@@ -266,8 +291,11 @@ class IndexField:
         """Returns the encoded table key, which is the last part of an index entry and follows the index key."""
         return entry[key_codec.end_of(entry, len(self.prefix)) :]
 
+    def index_key(self, entry: bytes) -> Any:
+        return key_codec.decode(entry[len(self.prefix) : key_codec.end_of(entry, len(self.prefix))])
+
     def violation(self, entry: bytes) -> Rejected:
-        key = key_codec.decode(entry[len(self.prefix) : key_codec.end_of(entry, len(self.prefix))])
+        key = self.index_key(entry)
         reason = f"two rows of {self.table.name} would have the key {key!r} in the unique index {self.name}"
         return Rejected(reason, code="unique_violation")
 

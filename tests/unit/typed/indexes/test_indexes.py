@@ -205,3 +205,29 @@ def test_a_large_index_is_checked_in_short_steps_and_again_for_an_unknown_state(
                 assert len(follower.view(trees, 0).order) == 10_000
             assert max(steps) <= STEP_KEYS < 19_000 < sum(steps)
             member.do(first.put, 1, "unseen")  # The follower gets this state as if from a snapshot.
+
+
+def test_a_key_or_a_bound_of_the_wrong_type_is_rejected():
+    def pair(word) -> tuple[str, int]:
+        return word, len(word)
+
+    def mislabeled(word) -> int:
+        return word
+
+    cls = version(1, pairs=Index("words", pair), mislabeled=Index("words", mislabeled))
+    with LocalMember(cls) as member:
+        member.do(cls.put, 1, "fig")
+        with member.read() as state:
+            pairs = state.pairs
+            for wrong in (
+                lambda: pairs.get("fig"),
+                lambda: ("fig",) in pairs,
+                lambda: pairs.first(start="a"),
+                lambda: pairs.last(stop=("fig", "9")),
+                lambda: pairs.page(limit=1, matching=("fig", "3")),
+            ):
+                with pytest.raises(TypeError, match=r"the index pairs has keys of type tuple\[str, int\]"):
+                    wrong()
+            assert (pairs["fig", 3.0], pairs.get(None), state.mislabeled["fig"]) == ("fig", None, "fig")
+            for stop in (("g",), ("fig", None), ("fig", 3, 0)):
+                assert pairs.first(start=("fig",), stop=stop) == (1, "fig")
