@@ -16,6 +16,7 @@ import sys
 import tomllib
 from pathlib import Path
 
+import httpx
 import pytest
 import uvicorn
 from packaging.requirements import Requirement
@@ -25,6 +26,7 @@ from uvicorn.server import ServerState
 
 from oarlock.api.transport.http1.connection import BoundedProtocol
 from oarlock.api.transport.http1.server import EmbeddedConfig, PortServer
+from oarlock.client.http_requests import HEADERS, build_request
 from oarlock_operator.k8s import kubeconfig
 
 ROOT = Path(__file__).parents[2]
@@ -150,3 +152,16 @@ def test_httpx_works_without_its_private_command_line_module() -> None:
         print(client.get("http://127.0.0.1").status_code, *{"click", "pygments", "rich"} & sys.modules.keys())
     """
     assert output_of(program) == "204"
+
+
+@pytest.mark.parametrize("origin", ["http://m1", "https://M1.example:443", "http://[::1]:2379/a.b", "http://ü.example"])
+@pytest.mark.parametrize(
+    "path", ["", "/v1/kv/a%2Fb.c~", "/v1/kv?prefix=a+b%FF&limit=1", "/v1/kv?", "/v1/../a", "/v1/a/", "/v1/é ?é", "/a#b"]
+)
+def test_the_client_builds_the_same_requests_as_httpx(origin: str, path: str) -> None:
+    """The client sets a private attribute of `httpx.URL`."""
+    for method, content in (("GET", b""), ("POST", b""), ("PUT", b"value"), ("DELETE", b"")):
+        built = build_request(method, origin + path, {}, content, {})
+        expected = httpx.Request(method, origin + path, headers=HEADERS, content=content)
+        assert (built.url, built.url.raw_path, built.read()) == (expected.url, expected.url.raw_path, content)
+        assert built.headers == expected.headers

@@ -28,7 +28,8 @@ from oarlock.client import diagnostics
 from oarlock.client.cluster_identity import CLUSTER_HEADER, Clusters, only_in
 from oarlock.client.diagnostics import CONNECT_SECONDS, GATEWAY
 from oarlock.client.endpoints import Endpoints
-from oarlock.client.retries import HEADERS, MAX_KEYS, PROMPT_SECONDS, KeyClock, is_undecided
+from oarlock.client.http_requests import HEADERS
+from oarlock.client.retries import MAX_KEYS, PROMPT_SECONDS, KeyClock, is_undecided
 from oarlock.client.sync import Client
 from oarlock.errors import CallError, WrongEndpoint
 

@@ -31,17 +31,9 @@ async def perform(
     `check` is called between steps, and may raise an exception to abort the call. If an attempt is no longer needed,
     this function cancels its task. The set `background` holds that task until the task has closed its connection.
     """
-    attempts: dict[asyncio.Task[httpx.Response | httpx.HTTPError], AttemptStep] = {}
+    attempts = _Attempts(pools, background)
     reply: AttemptResult | None = None
     call = None
-
-    def abandon() -> None:
-        while attempts:
-            task, _ = attempts.popitem()
-            if task.cancel():
-                background.add(task)
-                task.add_done_callback(background.discard)
-
     try:
         while True:
             if reply is None or not reply.ends_wait:
@@ -52,20 +44,69 @@ async def perform(
                 result: T = done.value
                 return result
             if step.call is not call:
-                abandon()
-            reply, call = None, step.call
+                attempts.abandon()
+            call = step.call
             if isinstance(step, AttemptStep):
-                attempts[asyncio.create_task(_attempt(step, pools))] = step
-            if not attempts:
-                await asyncio.sleep(step.seconds)
-                continue
-            ended, _ = await asyncio.wait(attempts, timeout=step.seconds, return_when=asyncio.FIRST_COMPLETED)
-            if ended:
-                task = ended.pop()
-                outcome = httpx.ReadError("the attempt was cancelled") if task.cancelled() else task.result()
-                reply = AttemptResult(attempts.pop(task), outcome)
+                attempts.start(step)
+            reply = await attempts.next_result(step.seconds)
     finally:
-        abandon()
+        attempts.abandon()
+
+
+class _Attempts:
+    """The open attempts of one request. `asyncio.wait` would cost each call a further iteration of the event loop."""
+
+    def __init__(self, pools: Pools[httpx.AsyncBaseTransport], background: set[asyncio.Task[Any]]) -> None:
+        self._pools, self._background, self._loop = pools, background, asyncio.get_running_loop()
+        self._tasks: dict[asyncio.Task[httpx.Response | httpx.HTTPError], AttemptStep] = {}
+        self._woken: asyncio.Future[None] | None = None
+
+    def start(self, step: AttemptStep) -> None:
+        task = self._loop.create_task(self._run(step))
+        self._tasks[task] = step
+        task.add_done_callback(self._ended)  # A task that is canceled before it starts never enters `_run`.
+
+    async def next_result(self, seconds: float) -> AttemptResult | None:
+        """Waits for up to `seconds` until an attempt has ended."""
+        if (reply := self._take_ended()) is not None:
+            return reply
+        self._woken = self._loop.create_future()
+        timer = self._loop.call_later(seconds, self._wake)
+        try:
+            await self._woken
+        finally:
+            timer.cancel()
+        return self._take_ended()
+
+    def abandon(self) -> None:
+        while self._tasks:
+            task, _ = self._tasks.popitem()
+            if task.cancel():
+                self._background.add(task)
+                task.add_done_callback(self._background.discard)
+
+    async def _run(self, step: AttemptStep) -> httpx.Response | httpx.HTTPError:
+        try:
+            return await _attempt(step, self._pools)
+        finally:
+            self._ended(asyncio.current_task(self._loop))
+
+    def _ended(self, task: asyncio.Task[Any] | None) -> None:
+        if task in self._tasks:
+            self._wake()
+
+    def _wake(self) -> None:
+        if self._woken is not None and not self._woken.done():
+            self._woken.set_result(None)
+
+    def _take_ended(self) -> AttemptResult | None:
+        for task in self._tasks:
+            if task.done():
+                step = self._tasks.pop(task)
+                return AttemptResult(
+                    step, httpx.ReadError("the attempt was canceled") if task.cancelled() else task.result()
+                )
+        return None
 
 
 async def _attempt(step: AttemptStep, pools: Pools[httpx.AsyncBaseTransport]) -> httpx.Response | httpx.HTTPError:
@@ -88,7 +129,10 @@ async def _attempt(step: AttemptStep, pools: Pools[httpx.AsyncBaseTransport]) ->
 
 
 async def _exchange(transport: httpx.AsyncBaseTransport, step: AttemptStep) -> httpx.Response:
-    response = await transport.handle_async_request(request := step.build())
+    request = step.build()
+    # `perform` abandons the attempt at its deadline, so a timer for each read and write would only add to the cost.
+    request.extensions["timeout"].update(read=None, write=None)
+    response = await transport.handle_async_request(request)
     response.request = request
     await response.aread()
     return response

@@ -39,10 +39,11 @@ LATE_SECONDS = 0.005  # For each running request, the next one waits this long a
 class Flight:
     """The calls that have left a lane together. `batch` is None for a lone call, which uses its own route."""
 
-    __slots__ = ("batch", "calls", "requests")
+    __slots__ = ("batch", "callers", "calls", "requests")
 
     def __init__(self, calls: list[Call[Any]], batch: Batch | None) -> None:
         self.calls, self.batch = calls, batch
+        self.callers = len(calls)  # the threads that are still in these calls
         self.requests = 1  # This includes the overdue attempts.
 
 

@@ -32,6 +32,7 @@ import httpx
 
 from oarlock.client.cluster_identity import CLUSTER_HEADER, clusters_in, only_in, other_cluster
 from oarlock.client.endpoints import Endpoints
+from oarlock.client.http_requests import build_request
 from oarlock.client.responses import (
     error_of,
     is_from_member,
@@ -44,12 +45,8 @@ from oarlock.client.responses import (
     verification_error,
 )
 from oarlock.errors import Compacted, Error, Lost
-from oarlock.version import __version__
 
 T = TypeVar("T")
-
-# A compressing proxy would delay watch events.
-HEADERS = {"user-agent": f"oarlock-client/{__version__}", "accept-encoding": "identity"}
 
 CONNECT_SECONDS = 2.0
 ATTEMPT_SECONDS = 2.0
@@ -111,9 +108,7 @@ class AttemptStep(NamedTuple):
         if seconds is None:
             seconds = min(max(self.deadline - time.monotonic(), 0.001), LONGEST_SECONDS)
         timeout = {"connect": min(seconds, CONNECT_SECONDS), "read": seconds, "write": seconds}
-        return httpx.Request(
-            self.method, self.url, headers=HEADERS | self.headers, content=self.content, extensions={"timeout": timeout}
-        )
+        return build_request(self.method, self.url, self.headers, self.content, timeout)
 
 
 class PauseStep(NamedTuple):

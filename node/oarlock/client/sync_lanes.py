@@ -3,6 +3,8 @@
 No background thread is needed. The first caller in a lane sends the next request, also for the callers behind it. If
 that thread is interrupted, or is the first to get its result, one of the other callers continues with the same batch.
 
+A flight ends when its last caller has woken up. Threads that call again at once then share the next request too.
+
 The main thread sends only its own calls. It runs the signal handlers, and a handler that waits for other threads would
 never return if those threads depended on a request that the handler has interrupted.
 """
@@ -41,12 +43,13 @@ class _Alarm:
 
 
 class _Caller(Outcome):
-    __slots__ = ("alarm", "flight")
+    __slots__ = ("alarm", "flight", "is_sender")
 
     def __init__(self) -> None:
         super().__init__()
         self.alarm = _Alarm()
-        self.flight: Flight | None = None  # This is set while the caller is responsible for sending the flight.
+        self.flight: Flight | None = None
+        self.is_sender = False
 
     def set_result(self, result: Any, /) -> None:
         self.result, self.is_done = result, True
@@ -90,10 +93,10 @@ class ThreadLanes:
                 elif lane.is_full() and not was_full:
                     _wake_first(lane)
             seconds = None
-            while not caller.is_done and caller.flight is None:
+            while not caller.is_done and not caller.is_sender:
                 caller.alarm.wait(seconds)
                 seconds = None if caller.is_done else self._take(lane, call, caller)
-            if (flight := caller.flight) is not None:
+            if caller.is_sender and (flight := caller.flight) is not None:
                 if flight.batch is None:
                     return perform(lane.observe(flight, call.steps()))
                 while not caller.is_done:
@@ -110,34 +113,38 @@ class ThreadLanes:
     def _take(self, lane: Lane, call: Call[Any], caller: _Caller) -> float | None:
         """If the call is the first in its lane, takes the next flight, or returns how long to wait for it."""
         with self._mutex:
-            if caller.flight is not None or lane.first() is not call:
+            if lane.first() is not call:
                 return None
             now = time.monotonic()
             if (flight := lane.take(now)) is None and not caller.is_done:
                 return lane.due_in(now)
             if flight is not None:  # The call has failed unsent if it is not a part of the flight.
-                _hand_over(lane, flight)
+                for merged in flight.calls:
+                    cast(_Caller, merged.waiter).flight = flight
+                _choose_sender(flight)
             _wake_first(lane)
             return None
 
     def _leave(self, lane: Lane, caller: _Caller) -> None:
         with self._mutex:
-            was_interrupted, caller.is_done = not caller.is_done, True
+            caller.is_done = True
             flight, caller.flight = caller.flight, None
             if flight is not None:
-                _hand_over(lane, flight)
-            if flight is not None or was_interrupted:
-                _wake_first(lane)
+                flight.callers -= 1
+                if caller.is_sender:
+                    _choose_sender(flight)
+                if flight.callers:
+                    return
+                lane.finish(flight)
+            _wake_first(lane)
 
 
-def _hand_over(lane: Lane, flight: Flight) -> None:
-    """Makes the first remaining caller send the flight, or else ends the flight."""
+def _choose_sender(flight: Flight) -> None:
     for call in flight.calls:
         if not (caller := cast(_Caller, call.waiter)).is_done:
-            caller.flight = flight
+            caller.is_sender = True
             caller.alarm.wake()
             return
-    lane.finish(flight)
 
 
 def _wake_first(lane: Lane) -> None:
