@@ -1,7 +1,7 @@
 """Prints results to stdout and all other messages to stderr, with terminal control characters escaped.
 
 The exit code is 0 for success and 2 for a usage error. It is 1 if the request failed and was certainly not applied, and
-3 if the outcome is unknown.
+3 if the outcome is unknown. It is 4 if a transaction's comparison was false, and its `else` branch changed keys.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from oarlock.errors import CallError
 FAILED = 1
 USAGE = 2
 UNKNOWN = 3
+ELSE_APPLIED = 4
 
 
 class Output(StrEnum):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Callable
 from functools import cached_property
@@ -19,6 +18,7 @@ from oarlock.client.encoding import (
     lock_path,
     query_of,
     quoted_name,
+    to_base64,
     to_bytes,
     to_json,
 )
@@ -39,8 +39,6 @@ from oarlock.client.typed_calls import Method, encode_call
 from oarlock.errors import Error, Lost
 
 __all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "FenceSource", "KeyListing", "LockEntry", "uuid7"]
-
-log = logging.getLogger("oarlock.client")
 
 TIMEOUT_SECONDS = 10.0
 # A keepalive or a release gets this many attempts per TTL, so that it reaches a healthy member before the lease
@@ -82,7 +80,6 @@ class Calls:
         self.waiters: set[object] = set()  # this client's lock acquisitions (`LockLifecycle`) that are still waiting
         self._retrier = Retrier(self.endpoints, timeout, surveys=surveys)
         self.send, self.survey = self._retrier.send, self._retrier.survey
-        self._has_reported_detached_key = False
 
     # -- keys -------------------------------------------------------------------------------------------------------
 
@@ -115,7 +112,15 @@ class Calls:
         return was_found(response, "key_not_found")
 
     def delete_below(self, prefix: str, fence: FenceSource | None) -> Steps[int]:
-        path = "/v1/kv" + query_of({"prefix": prefix} if to_bytes(prefix) else {"all": "true"})
+        if not to_bytes(prefix):  # It usually comes from a setting that is not set.
+            raise ValueError("the prefix is empty, so it would match every key; to delete them all, call delete_all()")
+        return self._delete_many({"prefix": prefix}, fence)
+
+    def delete_all(self) -> Steps[int]:
+        return self._delete_many({"all": "true"}, None)
+
+    def _delete_many(self, parameters: dict[str, str], fence: FenceSource | None) -> Steps[int]:
+        path = "/v1/kv" + query_of(parameters)
         response = yield from self.send("DELETE", path, b"", conditions(None, fence), write=WriteIdentity())
         count: int = check_response(response).json()["deleted"]
         return count
@@ -137,11 +142,20 @@ class Calls:
 
     def read_into(self, draft: TxnBuffer, key: str) -> Steps[None]:
         """Reads a key for a transaction. The first read determines the revision and the cluster of the others."""
+        if draft.revision is None:
+            response = yield from self.send("GET", key_path(key))
+            item = item_of(key, response)
+            position = int(response.headers["oarlock-revision"]), response.headers.get(CLUSTER_HEADER, "")
+            if draft.revision is None:  # Otherwise, a concurrent read has finished first.
+                draft.revision, draft.cluster = position
+            if position == (draft.revision, draft.cluster):
+                draft.read[key] = item
+                return
+        if draft.revision == 0:  # The store was empty, and no request can name that revision.
+            draft.read[key] = None
+            return
         path = key_path(key, _revision_parameters(draft.revision))
-        response = yield from self.send("GET", path, b"", only_in(draft.cluster))
-        draft.read[key] = item_of(key, response)
-        draft.revision = draft.revision or int(response.headers["oarlock-revision"])
-        draft.cluster = draft.cluster or response.headers.get(CLUSTER_HEADER, "")
+        draft.read[key] = item_of(key, (yield from self.send("GET", path, b"", only_in(draft.cluster))))
 
     def transact(self, body: dict[str, Any] | bytes, headers: dict[str, str] | None = None) -> Steps[dict[str, Any]]:
         """Sends a transaction to `/v1/txn`, and returns the decoded response.
@@ -159,30 +173,35 @@ class Calls:
         """Commits a client-side transaction. Returns False if a key that it has read, or the cluster, has changed."""
         if not draft.written and not fence_headers:
             return True
-        for key in draft.keys_with_unknown_lease():
+        for key in draft.keys_to_read():
             yield from self.read_into(draft, key)
         draft.check_kept_leases()
         try:
-            response = yield from self._send_transaction(draft.body({}), only_in(draft.cluster) | fence_headers)
+            while not (yield from self._try_commit(draft, only_in(draft.cluster) | fence_headers)):
+                if not (yield from self._correct_assumed_leases(draft)):
+                    return False
         except Lost as error:
             if fence_headers or error.code != "cluster_changed":
                 raise
             return False
-        if response.status_code == 400 and "unknown field `ttl_seconds`" in response.text:
-            succeeded = yield from self._commit_with_leases(draft, fence_headers, response)
-        else:
-            succeeded = check_response(response).json()["succeeded"]
-        if not succeeded:
-            return False
-        if not self._has_reported_detached_key and (detached := draft.detached_keys()):
-            self._has_reported_detached_key = True
-            log.warning(
-                "A transaction assigned to the key %r, which therefore lost its lease or TTL and no longer expires. Use"
-                " t.put(key, value, keep_lease=True) to keep the lease, or t.put(key, value) to detach the key on"
-                " purpose. This client logs this warning only once.",
-                detached[0],
-            )
         return True
+
+    def _try_commit(self, draft: TxnBuffer, headers: dict[str, str]) -> Steps[bool]:
+        response = yield from self._send_transaction(draft.body({}), headers)
+        if response.status_code == 400 and "unknown field `ttl_seconds`" in response.text:
+            return (yield from self._commit_with_leases(draft, headers, response))
+        succeeded: bool = check_response(response).json()["succeeded"]
+        return succeeded
+
+    def _correct_assumed_leases(self, draft: TxnBuffer) -> Steps[bool]:
+        """Reads the leases of the keys that were assigned but not read. Returns True if an assumption was wrong."""
+        if not (assumed := draft.unread_assignments()):
+            return False
+        reads = to_json({"then": [{"get_b64": to_base64(to_bytes(key))} for key in assumed]})
+        results = check_response((yield from self.send("POST", "/v1/txn", reads, JSON))).json()["results"]
+        leases = [(result["item"] or {}).get("lease", "") for result in results]
+        draft.assumed_leases = dict(zip(assumed, leases, strict=True))
+        return draft.assumed_leases != assumed
 
     def _commit_with_leases(self, draft: TxnBuffer, headers: dict[str, str], rejection: httpx.Response) -> Steps[bool]:
         """Commits with a granted lease for each TTL, because a member of release 0.7 has rejected `ttl_seconds`."""

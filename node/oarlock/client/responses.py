@@ -67,7 +67,7 @@ class Change(NamedTuple):
     * `type`: `"put"` or `"delete"`.
     * `key`: the key. Bytes that are not valid UTF-8 are represented as surrogate escapes.
     * `value`: the new value, as bytes. It is empty for a deletion.
-    * `revision`: the revision of the change.
+    * `revision`: the revision of the change. Pass it as `since` to resume without missing the rest of that revision.
     * `version`: the number of writes since the key was created, or 0 for a deletion.
     * `lease`: the ID of the lease that the key is attached to, or an empty string.
     * `previous`: the value before the change, if the watch has `previous=True` and the key existed. Otherwise None.

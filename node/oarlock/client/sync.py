@@ -22,7 +22,7 @@ from oarlock.client.retries import Steps
 from oarlock.client.sync_leases import Lease, Lock, Term, finish_releases
 from oarlock.client.sync_steps import StepExecutor, interrupted_by
 from oarlock.client.transports import Transport
-from oarlock.client.txn_buffer import TxnBuffer
+from oarlock.client.txn_buffer import Storable, TxnBuffer, check_function, check_result
 from oarlock.client.typed_calls import Method
 from oarlock.client.waiting import Waiting
 from oarlock.client.watches import Reconnect, StreamState, WatchState
@@ -41,6 +41,9 @@ class Client:
     Each call tries the endpoints in turn until the timeout expires, and a write is applied at most once. Any call can
     raise `Error`. The error's `outcome` is `not_applied` if nothing was changed, and `unknown` if the write may have
     been applied.
+
+    The client stays in one cluster, and follows a restore at the same URLs. Its first call raises `Error` with the code
+    `several_clusters` if the endpoints that respond within half a second belong to different clusters.
 
     Threads may share a client. A forked child may use it too, and gets its own connections.
 
@@ -148,10 +151,14 @@ class Client:
     def delete_prefix(self, prefix: str, *, fence: FenceSource | None = None) -> int:
         """Atomically deletes all keys that start with `prefix`, and returns how many were deleted.
 
-        An empty prefix deletes every key. `fence` takes a held `Lock` or `Term`. If that lock or leadership is no
+        An empty prefix raises `ValueError`. `fence` takes a held `Lock` or `Term`. If that lock or leadership is no
         longer held, the call raises `Lost`. A fenced deletion is rejected if the prefix covers that lock's own key.
         """
         return self.run(self._calls.delete_below(prefix, fence_of(fence)))
+
+    def delete_all(self) -> int:
+        """Atomically deletes every key, including the keys of all locks, and returns how many were deleted."""
+        return self.run(self._calls.delete_all())
 
     def list(self, prefix: str = "", *, revision: int | None = None) -> Listing:
         """Returns all keys that start with `prefix`, with their values, in the byte order of the keys.
@@ -178,24 +185,30 @@ class Client:
         The changes arrive in revision order. No change is skipped or repeated, even if the client has to reconnect to a
         different member. The watch starts when the iteration starts.
 
-        * `since`: the first revision to report. By default, the watch starts with the next change.
-        * `current`: first reports each existing key as a put, and ignores `since`. This option also lets the watch
-          recover if the history that it needs has been compacted, or if the cluster has been replaced. In both cases,
-          the watch reads the keys again and reports what has changed.
+        * `since`: the first revision to report. By default, the watch starts with the next change. To resume a watch,
+          pass the revision of the last change that you processed, because one revision can have several changes.
+        * `current`: first reports each existing key as a put. This option also lets the watch recover if the history
+          that it needs has been compacted, or if the cluster has been replaced. In both cases, the watch reads the keys
+          again and reports what has changed. Such a watch cannot be resumed, because it reads keys in their own order.
         * `previous`: sets `Change.previous` to the value that the key had before the change.
-        * `cancel`: a `Cancellation`, which ends the iteration without an exception.
+        * `cancel`: a `Cancellation`, which ends the iteration without an exception, after the last change of a
+          revision.
 
-        Raises `TypeError` unless exactly one of `key` and `prefix` is given. Without `current`, the watch raises
-        `Compacted` if the history that it needs has been compacted. It raises the same error if the cluster has been
-        replaced, for example by a restore, or if the watch's member finds damage in its state.
+        Raises `TypeError` unless exactly one of `key` and `prefix` is given, or if `since` is combined with `current`.
+        Without `current`, the watch raises `Compacted` if the history that it needs has been compacted. It raises the
+        same error if the cluster has been replaced, for example by a restore, if `since` is beyond the cluster's next
+        revision, or if the watch's member finds damage in its state.
 
         If no member has ever responded to this client, the watch raises `Error` after the client's timeout. Once any
         member has responded, the client keeps retrying for as long as an outage lasts.
         """
         watch = WatchState(self._calls, key, prefix, since, previous, current)
         with contextlib.closing(self._follow(watch, check_type(cancel))) as changes, contextlib.suppress(Canceled):
+            is_within_revision = False
             for change in changes:
-                raise_if_canceled(cancel)
+                if not is_within_revision:
+                    raise_if_canceled(cancel)
+                is_within_revision = watch.continues_after(change)
                 yield change
 
     @overload
@@ -214,8 +227,8 @@ class Client:
         `query` is a `@query` method, or its name. If you pass a name, the arguments must be keyword arguments, and the
         results are decoded from JSON. The live query starts when the iteration starts, and its first result is
         linearizable. Intermediate results may be skipped. Each result is newer than the previous result and differs
-        from it, even if the client has to reconnect to a different member. If the endpoints now belong to a different
-        cluster, for example after a restore, the client logs a warning and continues with that cluster's results.
+        from it, even if the client has to reconnect to a different member. After a restore, the live query continues
+        with the results of the restored cluster.
 
         Raises the same errors as `query`. If the query raises an exception when it runs again after a change, the
         iteration ends with that error. If no member has ever responded to this client, the live query raises `Error`
@@ -274,20 +287,23 @@ class Client:
 
         If the transaction reads a key and that key changes before the commit, `work` runs again, as often as necessary.
         `work` must therefore have no other side effects. A transaction that writes is limited to 128 written keys and
-        128 read keys, or to the members' `--max-txn-ops`. A read-only transaction can read any number of keys.
+        128 keys that it reads or assigns, or to the members' `--max-txn-ops`. A read-only transaction can read any
+        number of keys. Raises `TypeError` if `work` is a generator or an async function.
 
         `fence` takes a `Lock` or a `Term`, as in `transaction(work, fence=lock)` or `@transaction(fence=lock)`. If it
         is no longer held at the commit, the call writes nothing and raises `Lost`, even if `work` has only read.
         """
         if work is None:
             return functools.partial(self.transaction, fence=fence)
+        check_function(work, is_async=False)
 
         @functools.wraps(work)
         def committed(*arguments: Any, **named: Any) -> Any:
             fence_headers = conditions(None, fence_of(fence))
             while True:
                 transaction = Transaction(self)
-                result = work(transaction, *arguments, **named)
+                with transaction.draft:
+                    result = check_result(work(transaction, *arguments, **named))
                 if self.run(self._calls.commit(transaction.draft, fence_headers)):
                     return result
 
@@ -409,9 +425,11 @@ class Transaction:
 
     * `t[key]` returns the value as UTF-8 text, and raises `KeyError` if the key does not exist.
     * `key in t` tests whether the key exists.
-    * `t[key] = value` buffers a write. Bytes are stored unchanged, and any other value is converted with `str`.
-      The key loses its lease or TTL, so use `put` for such a key.
+    * `t[key] = value` buffers a write. The value is text, bytes or a number, and anything else raises `TypeError`.
+      An existing key keeps its lease or TTL, which is not renewed. The assignment needs permission to read the key.
     * `del t[key]` buffers a deletion. The key does not have to exist.
+
+    Once the function has returned, any use of the view raises `RuntimeError`.
     """
 
     def __init__(self, client: Client) -> None:
@@ -436,7 +454,7 @@ class Transaction:
     def put(
         self,
         key: str,
-        value: object,
+        value: Storable,
         *,
         lease: Lease | str | None = None,
         ttl: float | None = None,
@@ -462,7 +480,7 @@ class Transaction:
     def __contains__(self, key: str) -> bool:
         return self.get(key) is not None
 
-    def __setitem__(self, key: str, value: object) -> None:
+    def __setitem__(self, key: str, value: Storable) -> None:
         self.draft.assign(key, value)
 
     def __delitem__(self, key: str) -> None:

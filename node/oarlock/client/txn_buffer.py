@@ -1,32 +1,60 @@
 """Records what a client-side transaction reads, and buffers its writes until the commit.
 
-All reads are at one revision.
+* All reads are at one revision.
+* An assignment keeps the key's lease. For a key that was not read, the commit assumes that it has no lease, and
+  compares only its lease. Such an assignment therefore needs no read, and does not conflict with other writes.
+* The buffer is usable only while the transaction's function runs, because a later write would never be committed.
 """
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from decimal import Decimal
+from enum import Enum
+from numbers import Real
+from typing import Any, NamedTuple, Self, SupportsFloat, TypeAlias, TypeVar
 
 from oarlock.client.encoding import to_base64, to_bytes
 from oarlock.client.responses import Item
+
+T = TypeVar("T")
+
+Storable: TypeAlias = str | bytes | bytearray | memoryview | SupportsFloat
+
+_GENERATOR = "a generator cannot be a transaction, because it would run only after the commit; return a list instead"
 
 
 class Write(NamedTuple):
     value: bytes | None  # None marks a deletion.
     lease: str | None = ""  # None keeps the lease that the key has in the store.
     ttl: float | None = None  # If this is set, the key gets a lease of its own.
-    is_assignment: bool = False  # The program has not said what should happen to the key's lease.
+    must_exist: bool = False
 
 
 class TxnBuffer:
+    """The transaction's function runs in a `with` block of this buffer."""
+
     def __init__(self) -> None:
         self.revision: int | None = None  # the store's revision at the first read
         self.cluster = ""  # the cluster of that revision
         self.read: dict[str, Item | None] = {}
         self.written: dict[str, Write] = {}
+        self.assumed_leases: dict[str, str] = {}  # for `unread_assignments`, whose default is no lease
+        self._has_ended = False
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._has_ended = True
+
+    def _check_open(self) -> None:
+        if self._has_ended:
+            raise RuntimeError("the transaction has ended; use it only until its function returns")
 
     def known(self, key: str) -> bool:
+        self._check_open()
         return key in self.written or key in self.read
 
     def text(self, key: str) -> str | None:
@@ -40,34 +68,39 @@ class TxnBuffer:
         item = self.read[key]
         return None if item is None else item.text
 
-    def assign(self, key: str, value: object) -> None:
-        self.written[key] = Write(_encode(value), is_assignment=True)
+    def assign(self, key: str, value: Storable) -> None:
+        """The key keeps the lease of this transaction's earlier write, or else its stored lease."""
+        self._check_open()
+        self.written[key] = self.written.get(key, Write(b"", None))._replace(value=_encode(value))
 
-    def put(self, key: str, value: object, lease: str, ttl: float | None, *, keep_lease: bool) -> None:
-        """With `keep_lease`, the key keeps the lease of this transaction's earlier write, or else its stored lease."""
+    def put(self, key: str, value: Storable, lease: str, ttl: float | None, *, keep_lease: bool) -> None:
+        """With `keep_lease`, this is an assignment to a key that must exist."""
+        self._check_open()
         if bool(lease) + (ttl is not None) + keep_lease > 1:
             raise TypeError("pass only one of lease, ttl and keep_lease")
-        write = self.written.get(key, Write(b"", None)) if keep_lease else Write(b"", lease, ttl)
+        write = self.written.get(key, Write(b"", None, must_exist=True)) if keep_lease else Write(b"", lease, ttl)
         if write.value is None:
             raise _missing(key)
         self.written[key] = write._replace(value=_encode(value))
 
     def delete(self, key: str) -> None:
+        self._check_open()
         self.written[key] = Write(None)
 
-    def keys_with_unknown_lease(self) -> list[str]:
+    def keys_to_read(self) -> list[str]:
         """Returns the keys that must be read before the commit."""
-        return [key for key, write in self.written.items() if write.lease is None and key not in self.read]
+        return [key for key, write in self.written.items() if write.must_exist and key not in self.read]
 
     def check_kept_leases(self) -> None:
         """Raises KeyError for a missing key. It may just have expired, and must not return as a permanent key."""
         for key, write in self.written.items():
-            if write.lease is None and self.read[key] is None:
+            if write.must_exist and self.read[key] is None:
                 raise _missing(key)
 
-    def detached_keys(self) -> list[str]:
-        """Returns the keys that were read with a lease, and that an assignment makes permanent."""
-        return [key for key, write in self.written.items() if write.is_assignment and self._stored_lease(key)]
+    def unread_assignments(self) -> dict[str, str]:
+        """Returns the assumed lease of each key that keeps its lease, but was not read."""
+        keys = (key for key, write in self.written.items() if write.lease is None and key not in self.read)
+        return {key: self._stored_lease(key) for key in keys}
 
     def body(self, granted: Mapping[str, str]) -> dict[str, Any]:
         """Returns the body of the commit request. The leases in `granted` replace the TTLs of their keys.
@@ -75,9 +108,10 @@ class TxnBuffer:
         The request applies the writes only if every key that the transaction has read is still unchanged. Reads alone
         need no comparison, because they all saw one revision.
         """
-        compares = [
+        compares: list[dict[str, object]] = [
             {"key_b64": _name(key), "mod_revision": item.revision if item else 0} for key, item in self.read.items()
         ]
+        compares += [{"key_b64": _name(key), "lease": lease} for key, lease in self.unread_assignments().items()]
         writes = [self._operation(key, write, granted.get(key)) for key, write in self.written.items()]
         return {"if": compares if writes else [], "then": writes}
 
@@ -93,7 +127,25 @@ class TxnBuffer:
 
     def _stored_lease(self, key: str) -> str:
         item = self.read.get(key)
-        return item.lease if item else ""
+        return item.lease if item else self.assumed_leases.get(key, "")
+
+
+def check_function(work: object, *, is_async: bool) -> None:
+    """Raises TypeError for a function whose body would run only after the commit."""
+    if inspect.isgeneratorfunction(work) or inspect.isasyncgenfunction(work):
+        raise TypeError(_GENERATOR)
+    if inspect.iscoroutinefunction(work) and not is_async:
+        raise TypeError("Client cannot run an async function as a transaction; remove `async`, or use AsyncClient")
+
+
+def check_result(result: T) -> T:
+    """Raises TypeError if a function has returned work that has not run, as the wrapper of an async function does."""
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError("the transaction's function returned a coroutine; await it, which needs AsyncClient")
+    if inspect.isasyncgen(result) or (inspect.isgenerator(result) and result.__name__ != "<genexpr>"):
+        raise TypeError(_GENERATOR)
+    return result
 
 
 def _missing(key: str) -> KeyError:
@@ -105,5 +157,14 @@ def _name(key: str) -> str:
 
 
 def _encode(value: object) -> bytes:
-    """A value that is neither text nor bytes, such as a number, is converted with `str`."""
-    return to_bytes(value if isinstance(value, (str, bytes, bytearray, memoryview)) else str(value))
+    """Converts a number to text. Raises TypeError for other objects, whose `str` could not be read back."""
+    if isinstance(value, (str, bytes, bytearray, memoryview)):
+        return to_bytes(value)
+    if isinstance(value, (Real, Decimal)) and not isinstance(value, bool):
+        return str(value.value if isinstance(value, Enum) else value).encode()
+    remedy = "convert the value, for example with json.dumps"
+    if value is None:
+        remedy = "to delete the key, use `del t[key]`"
+    elif inspect.isawaitable(value):
+        remedy = "`await` is missing"
+    raise TypeError(f"a transaction stores only str, bytes and numbers, not {type(value).__name__}; {remedy}")

@@ -226,6 +226,8 @@ class WatchState(StreamState[Change]):
     ) -> None:
         if (key is None) == (prefix is None):
             raise TypeError("watch needs either a key or a prefix")
+        if current and since is not None:
+            raise TypeError("pass either since or current=True, because the current keys do not show past deletions")
         super().__init__(calls)
         self._previous = previous
         self._is_prefix, self._key = prefix is not None, prefix or key or ""
@@ -234,8 +236,14 @@ class WatchState(StreamState[Change]):
         self._known: dict[str, int] | None = {} if current else None  # the mod revision of each reported key
         self._must_list, self._must_verify = current, False
         self._checked_start = False
+        self._last: Change | None = None  # the last change of the stream's latest revision
+
+    def continues_after(self, change: Change) -> bool:
+        """Returns True if the stream has delivered further changes with the revision of the change just yielded."""
+        return self._last is not None and change is not self._last
 
     def prepare(self) -> Steps[list[Change]]:
+        self._last = None
         yield from super().prepare()
         if self._must_verify:
             self._verify((yield from self._calls.listing(self._key, only_first=True)))
@@ -247,13 +255,14 @@ class WatchState(StreamState[Change]):
         """Finds out why a member has reported an old revision: either that member lags, or the cluster was replaced.
 
         The argument `listing` comes from a linearizable read, so it has the cluster's current revision. If the watch
-        has already seen a higher revision, the cluster was replaced, and this method raises Compacted.
+        has seen a higher revision, or was told to resume after one, the cluster was replaced, and this method raises
+        Compacted.
         """
         self._must_verify = False
         if listing.revision < self._seen:
             raise self._cluster_changed_error(f"its revision went back from {self._seen} to {listing.revision}")
         if not self._checked_start and self._next is not None and self._next > listing.revision + 1:
-            log.warning("The watch starts at revision %d, but the cluster is only at %d", self._next, listing.revision)
+            raise self._cluster_changed_error(f"the watch starts at {self._next}, but it is only at {listing.revision}")
         self._checked_start = True
 
     def _cluster_changed_error(self, evidence: str) -> Compacted:
@@ -317,6 +326,7 @@ class WatchState(StreamState[Change]):
         if not is_first:  # the first line does not prove recovery, because even a member without a leader sends it
             self._record_recovery()
         changes = [change_in(event) for event in message.get("events", ())]
+        self._last = changes[-1] if changes else None
         if self._known is not None:
             for change in changes:
                 if change.type == "put":

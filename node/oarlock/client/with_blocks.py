@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 
 from oarlock.client.calls import FenceSource, LockEntry
-from oarlock.client.lease_lifecycle import LeaseLifecycle, log
+from oarlock.client.lease_lifecycle import LeaseLifecycle
 from oarlock.errors import Lost
 
 _entered: ContextVar[tuple[tuple[LeaseBlock, LeaseLifecycle], ...]] = ContextVar("oarlock_blocks", default=())
@@ -66,13 +66,13 @@ class LeaseBlock:
     def _closing(self, *, failed: bool) -> LeaseLifecycle | None:
         """Returns the lease or lock to release at the end of a `with` block.
 
-        Returns None in a forked child, which must not release what its parent holds.
+        A forked child must not release what its parent holds. It gets Lost, or None if the block has already failed.
         """
         claim = self._claim(open_only=True)
         if claim is not None and claim.inherited:
             self._forget(claim)
             if not failed:
-                log.warning("A forked child left a `with` block, but only its parent process holds the lock or lease")
+                raise Lost("only the parent process holds this lock or lease, so the child's work was not protected")
             return None
         return claim
 

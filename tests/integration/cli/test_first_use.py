@@ -81,9 +81,35 @@ def test_a_command_says_that_it_reads_from_the_terminal(shell: Shell, line: str)
     assert ("Ctrl-D" in output, "separate them with a space" in output) == (True, "=" in line)
 
 
-def test_put_from_a_pipe_warns_only_about_a_likely_mistake(shell: Shell) -> None:
+def test_an_empty_stdin_does_not_erase_a_value(shell: Shell, tmp_path: Path) -> None:
+    shell.output("put", "precious", stdin=b"v")
+    for source in ((), ("-",), ("--file", "/dev/null")):
+        assert shell.run("put", "precious", *source).returncode == USAGE
     assert b"separate them with a space" in shell.run("put", "color=blue").stderr
-    assert shell.run("put", "color=blue", stdin=b"v").stderr == shell.run("put", "empty").stderr == b""
+    assert (shell.output("get", "precious"), shell.run("put", "color=blue", stdin=b"v").stderr) == (b"v", b"")
+    (tmp_path / "empty").touch()
+    for source in (("",), ("--file", str(tmp_path / "empty"))):
+        shell.output("put", "precious", *source)
+    assert shell.output("get", "precious") == b""
+
+
+def test_every_key_is_deleted_only_with_all(shell: Shell) -> None:
+    fill(shell, "a", "b")
+    for line in ("--prefix --yes", "a --all --yes", "--all"):
+        assert shell.run("delete", *line.split()).returncode == USAGE
+    assert {b"a", b"b"} <= set(shell.output("delete", "--all", "--dry-run").split())
+    shell.output("delete", "--all", "--yes")
+    assert shell.output("list", "--count") == b"0\n"
+
+
+@pytest.mark.parametrize(
+    ("otherwise", "code"),
+    [([{"get": "else"}, {"delete": "missing"}], FAILED), ([{"txn": {"then": [{"put": "else", "value": ""}]}}], 4)],
+)
+def test_a_false_comparison_fails_the_command(shell: Shell, otherwise: list[object], code: int) -> None:
+    body = {"if": [{"key": "missing", "exists": True}], "else": otherwise}
+    result = shell.run("txn", stdin=json.dumps(body).encode())
+    assert (result.returncode, json.loads(result.stdout)["succeeded"]) == (code, False)
 
 
 @pytest.mark.parametrize(

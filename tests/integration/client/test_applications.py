@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import copy
 import logging
 import socket
@@ -11,6 +12,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 from pathlib import Path
 
 import httpx
@@ -18,7 +20,8 @@ import pytest
 from tests.support import manual
 from tests.support.waiting import wait_until
 
-from oarlock.client import AsyncClient, Canceled, Cancellation, Client, Lost, watches
+from oarlock.client import AsyncClient, Canceled, Cancellation, Client, Compacted, Lost, watches
+from oarlock.client.txn_buffer import TxnBuffer
 from oarlock.testing import LocalStore
 
 PATIENCE_SECONDS = 20
@@ -87,6 +90,42 @@ async def test_canceled_watch_yields_no_buffered_change(local: LocalStore, store
     stop = Cancellation()
     async with AsyncClient(local.url) as other:
         assert [stop.cancel() async for _ in other.watch(prefix="", current=True, cancel=stop)] == [None]
+
+
+async def test_a_watch_that_stops_within_a_revision_loses_no_change(local: LocalStore, store: Client) -> None:
+    store.transaction(lambda t: [t.put(key, "") for key in "abc"])()
+    first = next(store.watch(prefix="", since=1))
+    store.put("later", "")
+    stop = Cancellation()
+    assert [stop.cancel() or one.key for one in store.watch(prefix="", since=first.revision, cancel=stop)] == [*"abc"]
+    stop = Cancellation()
+    async with AsyncClient(local.url) as other:
+        assert [stop.cancel() or one.key async for one in other.watch(prefix="", since=1, cancel=stop)] == [*"abc"]
+
+
+def test_a_watch_rejects_a_start_that_would_skip_changes(local: LocalStore, store: Client) -> None:
+    revision = store.put("a", "1")
+    with pytest.raises(TypeError, match="either since or current"):
+        next(store.watch("a", since=revision, current=True))
+    with pytest.raises(Compacted) as failure:
+        next(store.watch("a", since=revision + 2))
+    assert failure.value.code == "cluster_changed"
+    with httpx.Client(base_url=local.url, trust_env=False) as http:
+        for last, status in ((revision, 200), (revision + 1, 410)):
+            with http.stream("GET", "/v1/watch?key=a", headers={"last-event-id": str(last)}) as response:
+                assert response.status_code == status
+
+
+async def test_only_delete_all_deletes_every_key(local: LocalStore, store: Client) -> None:
+    async with AsyncClient(local.url) as other:
+        store.put("a", "1")
+        with pytest.raises(ValueError, match="delete_all"):
+            store.delete_prefix("")
+        with pytest.raises(ValueError, match="delete_all"):
+            await other.delete_prefix("")
+        assert await other.delete_all() == 1
+    store.put("a", "1")
+    assert (store.delete_all(), store.list()) == (1, [])
 
 
 @pytest.mark.parametrize("current", [False, True])
@@ -251,18 +290,112 @@ def test_a_ttl_in_a_transaction_leaves_only_the_lease_of_its_key(local: LocalSto
     assert store.run(store._calls.leases()) == [{"lease": store.get("a").lease, "ttl_seconds": 600}]
 
 
-def test_assignment_that_detaches_a_key_is_reported_once(store: Client, caplog) -> None:
-    @store.transaction
-    def increment(t, key):
-        t[key] = int(t.get(key, "0")) + 1
-
-    increment("permanent")
-    for key in ("first", "second"):
+def test_an_assignment_keeps_the_lease_of_a_key(store: Client) -> None:
+    for key in ("read", "unread", "deleted"):
         store.put(key, "1", ttl=600)
-        increment(key)
-        assert store.get(key).lease == ""
-    (warning,) = [record.getMessage() for record in caplog.records if record.name == "oarlock.client"]
-    assert "'first'" in warning
+    store.put("permanent", "1")
+    before, runs = {item.key: item.lease for item in store.list()}, []
+
+    @store.transaction
+    def assign(t):
+        runs.append(t["read"])
+        del t["deleted"]
+        t.put("counter", 0, ttl=600)
+        for key in (*before, "new", "counter"):
+            t[key] = 2
+
+    assign()
+    after = {item.key: item.lease for item in store.list() if item.text == "2"}
+    assert after.pop("counter")
+    assert (after, len(runs)) == (before | {"deleted": "", "new": ""}, 1)
+
+
+def test_an_assignment_follows_a_lease_that_changes_before_the_commit(local: LocalStore, store: Client) -> None:
+    store.put("expires", "1", ttl=600)
+    draft, leased = TxnBuffer(), store.get("expires").lease
+    draft.assign("expires", "2")
+    draft.assign("gains", "2")
+    draft.assumed_leases["expires"] = leased
+    local.expire_lease(leased)
+    store.put("gains", "1", ttl=600)
+    gained = store.get("gains").lease
+    assert store.run(store._calls.commit(draft, {}))
+    assert [(item.text, item.lease) for item in store.list()] == [("2", ""), ("2", gained)]
+
+
+def test_an_assignment_to_the_key_of_a_lock_does_not_release_it(store: Client) -> None:
+    with store.lock("job") as lock:
+        (entry,) = store.list("job/")
+        store.transaction(lambda t: t.__setitem__(entry.key, "note"), fence=lock)()
+        store.put("still held", "", fence=lock)
+
+
+@pytest.mark.parametrize("value", [None, True, {"debug": True}, [1], object()], ids=lambda value: type(value).__name__)
+def test_a_transaction_stores_only_text_bytes_and_numbers(value: object) -> None:
+    draft = TxnBuffer()
+    with pytest.raises(TypeError, match="only str, bytes and numbers"):
+        draft.assign("a", value)
+    for number in (1, 1.5, Decimal("0.10")):
+        draft.assign("a", number)
+        assert draft.text("a") == str(number)
+
+
+async def test_a_transaction_rejects_a_function_that_it_cannot_run(local: LocalStore, store: Client) -> None:
+    def plain(t):
+        t["a"] = 1
+
+    async def coroutine(t):
+        t["a"] = 1
+
+    def generator(t):
+        yield plain(t)
+
+    async def async_generator(t):
+        yield plain(t)
+
+    async def forgets_await(t):
+        t["b"] = 1
+        return coroutine(t)
+
+    for work in (coroutine, generator, async_generator):
+        with pytest.raises(TypeError):
+            store.transaction(work)
+        with pytest.raises(TypeError):
+            store.transaction(lambda t, work=work: plain(t) or work(t))()
+    async with AsyncClient(local.url) as other:
+        for work in (plain, generator, async_generator, forgets_await):
+            with pytest.raises(TypeError):
+                await other.transaction(work)()
+        assert store.list() == []
+        await other.transaction(lambda t: coroutine(t))()
+    assert list(store.transaction(lambda t: (letter for letter in t["a"]))()) == ["1"]
+
+
+def test_a_transaction_cannot_be_used_after_its_function(store: Client) -> None:
+    t = store.transaction(lambda t: t.put("a", 1) or t)()
+    for use in (t.get, t.__delitem__, lambda key: t.put(key, 2), lambda key: t.__setitem__(key, 2)):
+        with pytest.raises(RuntimeError, match="has ended"):
+            use("a")
+
+
+@pytest.mark.parametrize("is_empty", [False, True])
+def test_concurrent_first_reads_of_a_transaction_see_one_revision(store: Client, is_empty: bool) -> None:
+    if not is_empty:
+        store.put("other", "1")
+    draft = TxnBuffer()
+
+    def overtaken():
+        """This read starts first, but reaches the store after another read and a write."""
+        steps = store._calls.read_into(draft, "b")
+        step = next(steps)
+        store.run(store._calls.read_into(draft, "a"))
+        store.transaction(lambda t: [t.put(key, 1) for key in "ab"])()
+        with contextlib.suppress(StopIteration):
+            while True:
+                step = steps.send((yield step))
+
+    store.run(overtaken())
+    assert draft.read == {"a": None, "b": None}
 
 
 # -- logs

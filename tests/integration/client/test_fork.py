@@ -71,6 +71,7 @@ def test_a_child_that_leaves_the_block_and_exits_releases_nothing(member):
     run(
         member,
         """
+        sys.excepthook = lambda *error: os._exit(0) if error[0] is Lost and not child else sys.__excepthook__(*error)
         with Client(URL) as store, store.lease(60) as lease, store.election("job", "parent", ttl=60) as term:
             store.put("leased", "x", lease=lease)
             child = os.fork()
@@ -85,6 +86,7 @@ def test_a_child_that_leaves_the_block_and_exits_releases_nothing(member):
                 assert raises(Held, store.lock("job", wait=0).__enter__)
                 with store.lock("own") as own:
                     store.put("a", "b", fence=own)
+        assert child, "the child must get Lost at the end of the block"
         """,
     )
     assert member.entries("job") == []

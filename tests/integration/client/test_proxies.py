@@ -39,7 +39,7 @@ def url(kind, member, tmp_path):
 
 def test_keys_and_values_arrive_unchanged(member, url):
     with Client(url) as store, Client(member.urls) as direct:
-        store.delete_prefix("")
+        store.delete_all()
         for key in NAMES:
             revision = store.put(key, key * 100, if_revision=0)
             assert store.get(key) == direct.get(key)

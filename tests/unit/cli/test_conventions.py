@@ -309,7 +309,7 @@ def test_a_likely_mistake_names_the_right_command_or_option(line: str, advice: s
 
 
 def test_help_for_txn_explains_how_to_detect_a_failed_comparison() -> None:
-    assert "exit code is 0 in both cases" in " ".join(BY_NAME["oarlock txn"].help().split())
+    assert "the exit code is 1, or 4" in " ".join(BY_NAME["oarlock txn"].help().split())
 
 
 @pytest.mark.parametrize("name", ["snapshot", "snapshot save", "archive"])

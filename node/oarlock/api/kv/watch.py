@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from oarlock.api.http.asgi import until_disconnected
-from oarlock.api.http.errors import bad_request
+from oarlock.api.http.errors import ApiError, bad_request
 from oarlock.api.http.request_values import MAX_REVISION, checked_key, decode_base64, flag, number
 from oarlock.api.kv.parameters import checked_prefix
 from oarlock.api.kv.watch_stream import ChangeMessage, WatchStream
@@ -37,15 +37,18 @@ class WatchRoutes:
         kinds = parameters.get("events", b"")
         if kinds not in (b"", b"put", b"delete"):
             raise bad_request("the query parameter 'events' must be put or delete; omit it to receive both")
+        resumed_at = resume_revision(request.headers)
         watch = WatchRequest(
             key=checked_prefix(key, self._app.limits) if prefix else checked_key(key, self._app.limits),
             prefix=prefix,
-            start_revision=resume_revision(request.headers) or number(parameters, "from", 1, MAX_REVISION),
+            start_revision=resumed_at or number(parameters, "from", 1, MAX_REVISION),
             puts=kinds != b"delete",
             deletes=kinds != b"put",
             heartbeat_seconds=heartbeat_of(request.headers),
             needs_previous=flag(parameters, "prev"),
         )
+        if resumed_at is not None:
+            await self._check_last_event(resumed_at - 1)
         request.headers.context.usage.key = watch.key
         stream = open_stream(WatchStream, self._app, request)
         stream.with_previous = watch.needs_previous
@@ -55,6 +58,18 @@ class WatchRoutes:
         finally:
             self._hub.close(watcher)
         return 200
+
+    async def _check_last_event(self, revision: int) -> None:
+        """Raises a 410 for an event of a different cluster. The watch would skip all changes up to its revision."""
+        node = self._app.node
+        if revision > node.revision:
+            await self._app.consensus.read_barrier()  # This member may only be lagging.
+        if revision > node.revision:
+            detail = (
+                f"Last-Event-ID is {revision}, but the cluster is only at revision {node.revision}, so it has been"
+                " replaced; read the keys again and start a new watch"
+            )
+            raise ApiError("compacted", detail)
 
 
 def resume_revision(headers: Mapping[bytes, bytes]) -> int | None:

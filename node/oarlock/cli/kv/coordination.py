@@ -7,7 +7,7 @@ import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 import typer
@@ -19,10 +19,20 @@ from oarlock.cli.connections import connect
 from oarlock.cli.inputs import read_body
 from oarlock.cli.kv.keys import key_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
-from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, print_change, print_result
+from oarlock.cli.output import (
+    ELSE_APPLIED,
+    FAILED,
+    UNKNOWN,
+    USAGE,
+    CommandError,
+    Output,
+    print_change,
+    print_note,
+    print_result,
+)
 from oarlock.cli.safe_text import json_field, number, text_field
-from oarlock.client import Change, Error
-from oarlock.client.diagnostics import UNKNOWN_SENTENCE
+from oarlock.client import Change, Conflict, Error
+from oarlock.client.diagnostics import NOT_APPLIED_SENTENCE, UNKNOWN_SENTENCE
 from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
 
 lease = typer.Typer(help="Manage leases. When a lease expires, its keys are deleted.", no_args_is_help=True)
@@ -64,7 +74,8 @@ def watch(
     """Watch a key or a prefix, and print each change until interrupted.
 
     Each line contains these tab-separated fields: the revision, `put` or `delete`, and the key. The line for a put has
-    the value as a fourth field.
+    the value as a fourth field. One revision can have several lines, so resume with --from and the revision of the last
+    line that you processed.
 
     Examples:
 
@@ -104,7 +115,7 @@ def txn(
     """Run a transaction and print the response as JSON.
 
     If all comparisons in "if" are true, the operations in "then" are applied. Otherwise, the operations in "else" are
-    applied. The exit code is 0 in both cases. To tell them apart, a script checks the response's field "succeeded".
+    applied. If a comparison is false, the exit code is 1, or 4 if "else" has changed keys.
 
     Examples:
 
@@ -112,13 +123,28 @@ def txn(
 
       oarlock txn move.json
 
-      oarlock txn move.json | jq -e .succeeded
+      oarlock txn claim.json && ./run-job
     """
     source = None if file == Path("-") else file
     saved = read_body(source, "the transaction", CEILING_REQUEST_BYTES)
     body = _transaction(saved, f"the transaction in {source or 'stdin'}")
     with open_client(endpoint, client_token) as client:
-        print_result(json.dumps(client.transact(body)), changed=True)
+        response = client.transact(body)
+    has_changed = _has_changed_keys(response)
+    print_result(json.dumps(response), changed=has_changed or response["succeeded"])
+    if response["succeeded"]:
+        return
+    if has_changed:
+        print_note('A comparison was false, so the operations in "else" were applied.')
+        raise typer.Exit(ELSE_APPLIED)
+    problem = {"code": Conflict.code, "status": Conflict.status, "retryable": False}
+    raise CommandError(f"a comparison was false ({Conflict.code}). {NOT_APPLIED_SENTENCE}", problem=problem)
+
+
+def _has_changed_keys(result: dict[str, Any]) -> bool:
+    """Takes the response of a transaction, or the result of one of its operations."""
+    has_written = "put" in result or "put_b64" in result or bool(result.get("deleted"))
+    return has_written or any(map(_has_changed_keys, result.get("results", ())))
 
 
 def _transaction(saved: bytes, subject: str) -> bytes:

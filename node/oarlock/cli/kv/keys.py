@@ -141,7 +141,10 @@ def _with_prefix_advice(error: CallError, key: str, advice: str) -> CallError:
 def put(
     key: KeyArgument,
     value: Annotated[
-        str | None, typer.Argument(help="The value. If it is '-' or omitted, the value is read from stdin.")
+        str | None,
+        typer.Argument(
+            help="The value. If it is '-' or omitted, the value is read from stdin, which must not be empty."
+        ),
     ] = None,
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
@@ -177,8 +180,9 @@ def put(
     if value is None and file is None and "=" in key and stdin_is_terminal():
         print_note(f"warning: the key is {key!r}. {_KEY_AND_VALUE}")
     content = _value(value, file)
-    if value is None and file is None and "=" in key and not content and not stdin_is_terminal():
-        print_note(f"warning: the key is {key!r}, and its value is empty. {_KEY_AND_VALUE}")
+    if not content and value != "" and not (file and file.is_file()):  # A variable is unset, or a pipe has failed.
+        advice = _KEY_AND_VALUE if "=" in key else "To store an empty value, give '' as the value."
+        raise CommandError(f"{file or 'stdin'} is empty, so {key!r} was not written. {advice}", USAGE)
     headers = {"content-type": "application/octet-stream"}
     if if_match is not None:
         headers["if-match"] = f'"{if_match}"'
@@ -204,12 +208,13 @@ def _value(value: str | None, file: Path | None) -> bytes:
 
 
 def delete(
-    key: KeyArgument,
+    key: Annotated[str | None, typer.Argument(help="The key, or the prefix with --prefix.", show_default=False)] = None,
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
     if_match: IfMatchOption = None,
     idempotent: Annotated[bool, typer.Option("--idempotent", help="Succeed even if the key does not exist.")] = False,
     prefix: Annotated[bool, typer.Option("--prefix", help="Delete all keys that start with KEY.")] = False,
+    every_key: Annotated[bool, typer.Option("--all", help="Delete every key. This works like --prefix.")] = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="With --prefix, print the keys, and delete nothing.")
     ] = False,
@@ -230,12 +235,16 @@ def delete(
 
       oarlock delete app/ --prefix
     """
-    if prefix:
+    if (key is None) != every_key:
+        raise CommandError("give either a key, a prefix with --prefix, or --all for every key", USAGE)
+    if prefix and key == "":  # It usually comes from an unset variable in a script.
+        raise CommandError("the prefix is empty, so it would match every key: give a prefix, or use --all", USAGE)
+    if prefix or key is None:
         if if_match is not None:
             raise CommandError(
                 "--if-match applies to one key: to delete a prefix conditionally, use `oarlock txn`", USAGE
             )
-        _delete_prefix(connect(endpoint, client_token), key, idempotency_key, output, dry_run=dry_run, yes=yes)
+        _delete_prefix(connect(endpoint, client_token), key or "", idempotency_key, output, dry_run=dry_run, yes=yes)
         return
     if dry_run:
         raise CommandError("--dry-run works only with --prefix", USAGE)
@@ -252,8 +261,6 @@ def delete(
 def _delete_prefix(
     client: CommandClient, prefix: str, idempotency_key: str | None, output: Output, *, dry_run: bool, yes: bool
 ) -> None:
-    if not prefix:  # It usually comes from an unset variable in a script.
-        raise CommandError("the prefix is empty, so it would match every key: give a prefix", USAGE)
     path = "/v1/kv" + query_of({"prefix": key_text(prefix, "the prefix")})
     headers = _idempotency(idempotency_key, client)
     if dry_run:
@@ -263,9 +270,9 @@ def _delete_prefix(
         raise CommandError(
             "stdin is not a terminal, so the deletion cannot be confirmed: add --yes or --dry-run", USAGE
         )
-    if not yes and not _confirm_deletion(client, path):
+    if not yes and not _confirm_deletion(client, path, "with this prefix" if prefix else "in the store"):
         raise CommandError("the deletion was not confirmed, so nothing was changed", reason="declined")
-    response = client.write("DELETE", path, headers=headers)
+    response = client.write("DELETE", path if prefix else "/v1/kv?all=true", headers=headers)
     if response.status_code != 200:
         raise call_error(response, write=True)
     result = response.json()
@@ -276,14 +283,14 @@ def _delete_prefix(
     print_change(str(result["deleted"]), result, output)
 
 
-def _confirm_deletion(client: CommandClient, path: str) -> bool:
+def _confirm_deletion(client: CommandClient, path: str, scope: str) -> bool:
     count = _count(client, f"{path}&count_only=true")
     for page in _pages(client, f"{path}&keys_only=true&limit={PREVIEW_KEYS}", PREVIEW_KEYS):
         for line in _format_page(page, Output.TEXT, keys_only=True):
             print_note(line)
     if count > PREVIEW_KEYS:
         print_note("... To see all keys, add --dry-run.")
-    return typer.confirm(f"Delete all keys with this prefix (now {plural(count, 'key')})?", err=True)
+    return typer.confirm(f"Delete all keys {scope} (now {plural(count, 'key')})?", err=True)
 
 
 def list_keys(
