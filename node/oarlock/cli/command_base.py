@@ -194,11 +194,7 @@ class Command(_Conventions, TyperCommand):
         flags = {name for option in options if option.is_flag for name in (*option.opts, *option.secondary_opts)}
         with_value = {name for option in options for name in option.opts} - flags
         confirmations = flags & _CONFIRMATIONS
-        # The argument of `delete` is required unless --all replaces it.
-        is_fixed = all(
-            argument.required or ("--all" in flags and argument.nargs == 1) for argument in self._arguments()
-        )
-        checked = confirmations if is_fixed else {*flags, "--json"}
+        checked = confirmations if all(argument.required for argument in self._arguments()) else {*flags, "--json"}
         for previous, word in pairwise(("", *words)):
             if previous in checked and word.lower() in (_ANSWERS if confirmations else BOOLEANS):
                 ctx.fail(takes_no_value(previous, word))

@@ -97,8 +97,8 @@ def test_every_key_is_deleted_only_with_all(shell: Shell) -> None:
     fill(shell, "a", "b")
     for line in ("--prefix --yes", "a --all --yes", "--all"):
         assert shell.run("delete", *line.split()).returncode == USAGE
-    assert {b"a", b"b"} <= set(shell.output("delete", "--all", "--dry-run").split())
-    shell.output("delete", "--all", "--yes")
+    assert {b"a", b"b"} <= set(shell.output("delete", "", "--all", "--dry-run").split())
+    shell.output("delete", "", "--all", "--yes")
     assert shell.output("list", "--count") == b"0\n"
 
 

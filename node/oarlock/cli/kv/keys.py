@@ -208,13 +208,15 @@ def _value(value: str | None, file: Path | None) -> bytes:
 
 
 def delete(
-    key: Annotated[str | None, typer.Argument(help="The key, or the prefix with --prefix.", show_default=False)] = None,
+    key: KeyArgument,
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
     if_match: IfMatchOption = None,
     idempotent: Annotated[bool, typer.Option("--idempotent", help="Succeed even if the key does not exist.")] = False,
     prefix: Annotated[bool, typer.Option("--prefix", help="Delete all keys that start with KEY.")] = False,
-    every_key: Annotated[bool, typer.Option("--all", help="Delete every key. This works like --prefix.")] = False,
+    every_key: Annotated[
+        bool, typer.Option("--all", help="Like --prefix, but delete every key. KEY must be ''.")
+    ] = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="With --prefix, print the keys, and delete nothing.")
     ] = False,
@@ -235,16 +237,16 @@ def delete(
 
       oarlock delete app/ --prefix
     """
-    if (key is None) != every_key:
-        raise CommandError("give either a key, a prefix with --prefix, or --all for every key", USAGE)
-    if prefix and key == "":  # It usually comes from an unset variable in a script.
-        raise CommandError("the prefix is empty, so it would match every key: give a prefix, or use --all", USAGE)
-    if prefix or key is None:
+    if every_key and key:
+        raise CommandError("--all deletes every key, so it takes only '' as KEY: for a prefix, use --prefix", USAGE)
+    if prefix and not key and not every_key:  # It usually comes from an unset variable in a script.
+        raise CommandError("the prefix is empty, so it would match every key: give a prefix, or add --all", USAGE)
+    if prefix or every_key:
         if if_match is not None:
             raise CommandError(
                 "--if-match applies to one key: to delete a prefix conditionally, use `oarlock txn`", USAGE
             )
-        _delete_prefix(connect(endpoint, client_token), key or "", idempotency_key, output, dry_run=dry_run, yes=yes)
+        _delete_prefix(connect(endpoint, client_token), key, idempotency_key, output, dry_run=dry_run, yes=yes)
         return
     if dry_run:
         raise CommandError("--dry-run works only with --prefix", USAGE)
