@@ -14,7 +14,7 @@ from tests.integration.support.shared_cluster import eventually, frozen, shared_
 from tests.support.process_cluster import free_ports
 from tests.support.releases import V0_7_0, python
 
-from oarlock.client import AsyncClient, Client, Compacted, Error, Held
+from oarlock.client import AsyncClient, Client, Compacted, Error, Held, Lost
 
 
 @pytest.fixture(scope="module")
@@ -174,6 +174,19 @@ def test_a_watch_notices_a_different_cluster(tmp_path, new_revisions):
         assert events == [("delete", "app/gone", ""), ("put", "app/same-revision", "new")]
 
 
+def test_a_client_follows_a_replaced_cluster_without_its_lock(tmp_path):
+    with shared_cluster(tmp_path, "m1") as one, Client(one.urls) as store, Client(one.urls) as other:
+        old = store.lock("job", ttl=600).__enter__()
+        replace_cluster(one)
+        with other.lock("job") as new:
+            assert new.token == old.token
+            for call in (lambda: store.put("a", "stale", fence=old), lambda: old.__exit__(None, None, None)):
+                with pytest.raises(Lost):
+                    call()
+            store.put("b", "followed")
+        assert [item.key for item in other.list()] == ["b"]
+
+
 def test_waiters_and_watches_outlast_an_outage_and_log_it(tmp_path, pool, caplog):
     caplog.set_level(logging.WARNING, "oarlock.client")
     with shared_cluster(tmp_path, "m1") as one, Client(one.urls, timeout=1) as store, Client(one.urls) as patient:
@@ -222,3 +235,6 @@ def test_a_transaction_sets_a_ttl_on_a_member_of_release_0_7(tmp_path):
 
         start_session()
         assert store.run(store._calls.leases()) == [{"lease": store.get("session").lease, "ttl_seconds": 600}]
+        lease = store.get("session").lease
+        store.transaction(lambda t: t.__setitem__("session", "idle"))()
+        assert store.get("session")[1::3] == (b"idle", lease)
