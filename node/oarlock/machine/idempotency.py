@@ -184,9 +184,11 @@ class IdempotencyTable:
             return Result(Status.INVALID, 0)
         key, record = _stored_key(key, owner), None
         data = _RECORDS.get(self._trees, key)
-        if data is not None and (record := decoded(_decoder, data)).expires_ms <= time_ms:
-            self._remove(key, data, record.expires_ms)
-            record = None
+        if data is not None:
+            record = decoded(_decoder, data)
+            if record.expires_ms <= time_ms:
+                self._remove(key, data, record.expires_ms)
+                record = None
         if record is None and owner:
             record = _record_across_switch(self._trees, command, owner, time_ms)
         if record is not None:
