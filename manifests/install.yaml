@@ -243,9 +243,10 @@ spec:
                       rule: '[has(self.persistentVolumeClaim), has(self.s3), has(self.azure)].exists_one(isSet,
                         isSet)'
                   encryptTo:
-                    default: []
                     description: Public keys from `age-keygen`. If set, new objects
                       are encrypted, and a restore needs one of the private keys.
+                      Omitting the field keeps the previous keys. Only an empty list
+                      ends the encryption.
                     items:
                       pattern: ^age1[a-z0-9]{58}$
                       type: string
@@ -764,7 +765,8 @@ spec:
                   With Required, the deletion of the RaftCluster waits until a final
                   backup has been stored and verified. With None, the deletion proceeds
                   immediately. Changing the value to None also unblocks a deletion
-                  that is already waiting.
+                  that is already waiting. A deletion in the foreground stops the
+                  members first, so Required then keeps the volumes instead.
                 enum:
                 - None
                 - Required
@@ -1865,7 +1867,8 @@ spec:
                       whenDeleted:
                         default: Retain
                         description: Whether the members' volumes are kept (Retain)
-                          or deleted (Delete) when the RaftCluster is deleted.
+                          or deleted (Delete) when the RaftCluster is deleted. Delete
+                          includes their quarantines.
                         enum:
                         - Retain
                         - Delete
@@ -1876,7 +1879,8 @@ spec:
                           deleted (Delete) when the member is removed by a scale-in.
                           If a later scale-out reuses a retained volume, the new member
                           moves the old data to a quarantine directory. The member
-                          may delete that directory when disk space runs low.
+                          may delete that directory when disk space runs low. A volume
+                          is kept while it holds a quarantine that is not expendable.
                         enum:
                         - Retain
                         - Delete
@@ -3248,15 +3252,16 @@ spec:
               conditions:
                 description: Conditions of the backup. The condition Succeeded is
                   True when the backup is stored. Its reason is then Verified, or
-                  Unchecked if the checks of a restore could not run. The condition
-                  Removed is present while the stored backup is being deleted together
-                  with the RaftBackup. If Removed is False, its message explains what
-                  prevents the deletion. The condition Stalled is present if the backup
-                  has failed or one of its Jobs cannot run. Otherwise, the condition
-                  Reconciling is present until the backup is stored. The condition
-                  Owned is False if the stored backup belongs to a RaftBackup in another
-                  namespace or Kubernetes cluster. In that case, this RaftBackup never
-                  deletes the stored backup.
+                  Unchecked if the checks of a restore could not run. If it is False
+                  with the reason NotTaken, the status describes an earlier backup
+                  with the same name. The condition Removed is present while the stored
+                  backup is being deleted together with the RaftBackup. If Removed
+                  is False, its message explains what prevents the deletion. The condition
+                  Stalled is present if the backup has failed or one of its Jobs cannot
+                  run. Otherwise, the condition Reconciling is present until the backup
+                  is stored. The condition Owned is False if the stored backup may
+                  belong to a different RaftBackup. In that case, this RaftBackup
+                  never deletes the stored backup.
                 items:
                   properties:
                     lastTransitionTime:

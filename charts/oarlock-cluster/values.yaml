@@ -156,7 +156,8 @@ bootstrap: {}
 archive: {}
 
 # If set to Required, the RaftCluster is deleted only after a final backup has been stored and verified. This also
-# applies to `helm uninstall`. If the value is empty or None, no final backup is taken.
+# applies to `helm uninstall`. A deletion in the foreground, as by Argo CD, keeps the volumes instead. If the value is
+# empty or None, no final backup is taken.
 finalBackup: ""
 
 # Where the final backup is stored, as in spec.finalBackupDestination of a RaftCluster.

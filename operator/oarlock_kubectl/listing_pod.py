@@ -47,6 +47,7 @@ class ListingPod:
     image: str = ""
     overrides: str = ""
     cluster: str = ""  # If this RaftCluster exists, a listing Pod gets its common labels and annotations.
+    job_settings: ReadOnlyManifest | None = None  # those of the Job that wrote the backup, if they are known
 
     def list(self, destination_fields: Mapping[str, Any]) -> StoreListing:
         """Lists the backups in a backup store. Raises CommandError.
@@ -55,8 +56,12 @@ class ListingPod:
         the Pod.
         """
         desired = build_pod(destination_fields, self.image or self._operator_image(), self.end - time.monotonic())
+        settings = self.job_settings or {}
         for cluster in self.kubectl.get(CLUSTERS, self.cluster).items if self.cluster else ():
             desired["metadata"] = with_common(desired["metadata"], read_common(cluster["spec"]))
+            settings = {**(cluster["spec"].get("pod") or {}), **(cluster["spec"].get("job") or {}), **settings}
+        if destination_fields.get("persistentVolumeClaim"):
+            _run_as_writer(desired["spec"], settings)
         namespace, log = self._run(desired)
         try:
             return StoreListing(namespace, listing_format.decode(log))
@@ -194,6 +199,15 @@ def build_pod(
     if rehearse_for is not None:
         _imitate_restore_job(pod, order, rehearse_for)
     return pod
+
+
+def _run_as_writer(pod: dict[str, Any], job_settings: ReadOnlyManifest) -> None:
+    """Gives the Pod the user and the groups of the backup Jobs, because nobody else can read their files."""
+    for target, field in ((pod, "securityContext"), (pod["containers"][0], "containerSecurityContext")):
+        context = job_settings.get(field) or {}
+        target["securityContext"] |= {
+            key: context[key] for key in (*job_pod.IDS, "supplementalGroups") if key in context
+        }
 
 
 def _imitate_restore_job(pod: dict[str, Any], order: JobOrder, spec: Spec) -> None:

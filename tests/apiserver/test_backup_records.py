@@ -14,7 +14,7 @@ from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.backups.job_protocol import BackupManifest, JobOutcome
 from oarlock_operator.backups.jobs.pod import RESOURCES
-from oarlock_operator.backups.observed_state import BackupRecord
+from oarlock_operator.backups.observed_state import VELERO_LABEL, BackupRecord
 from oarlock_operator.backups.reconcile import BackupReconciler
 from oarlock_operator.metrics import Metrics
 
@@ -45,7 +45,7 @@ async def restored(real: Port, server: ApiServer, *finalizers: str) -> Manifest:
     made = backup(real, deletionPolicy="Delete")
     record = BackupRecord(directory=DIRECTORY, name="one", namespace=real.namespace, kubernetes="", taken_by="old")
     made["metadata"] |= {"annotations": {names.RECORD_ANNOTATION: record.model_dump_json()}}
-    made["metadata"] |= {"finalizers": [names.STORED_FINALIZER, *finalizers]}
+    made["metadata"] |= {"finalizers": [names.STORED_FINALIZER, *finalizers], "labels": {VELERO_LABEL: "restore-1"}}
     server.make(f"/apis/{names.API_VERSION}/namespaces/{real.namespace}/{names.BACKUP_PLURAL}", made)
     return await read(real, names.BACKUP_KIND, "one")
 

@@ -216,6 +216,7 @@ class Scenario:
                 self.operators = []
         self.events.append("heal")
         for _ in range(MAX_RECONCILES_TO_CONVERGE):
+            sim.release_quarantines()
             await self.run_reconciles(1, settle=1.0)
             if not self.difference_from_spec():
                 break

@@ -549,6 +549,9 @@ def check_delete(sim: Sim, operator_view: OperatorView, live: Manifest, *, orpha
             raise InvariantViolation(
                 f"N7: the operator deletes the PVC {name}, although retention.whenScaled retains it"
             )
+        is_recorded = names.QUARANTINES_ANNOTATION in live["metadata"].get("annotations", {})
+        if is_recorded and disk.quarantined > len(disk.expendable):
+            raise InvariantViolation(f"N61: the operator deletes the PVC {name}, whose quarantine is not expendable")
         if set(live["metadata"].get("finalizers", [])) - {PROTECTION}:
             raise InvariantViolation(
                 f"N16: the operator deletes the PVC {name}, which has another controller's finalizer: "

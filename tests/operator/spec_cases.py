@@ -127,7 +127,7 @@ TLS = {
 ARCHIVE_OPTIONS = {
     "intervalSeconds": 1,
     "keep": "36h",
-    "encryptTo": ["age1" + "q" * 58],
+    "encryptTo": Case(["age1" + "q" * 58], undo={"encryptTo": []}),
     "serviceAccountName": "writer",
 }
 ARCHIVE = _cases(DESTINATION, "archive.destination.")

@@ -160,6 +160,7 @@ async def run_scenario(replicas: int, deeds: list[Any], stale: float, policy: st
     for _ in range(30):  # one volume after the other, where they get another class
         if class_ is None or condition_of(sim, "Progressing").reason == "Idle":
             break
+        sim.release_quarantines()
         await scenario.passes(6)
     wanted = sim.objects[(names.KIND, NAME)]["spec"]["replicas"]
     group = sim.group()

@@ -125,7 +125,7 @@ spec:
                       whenDeleted:
                         default: Retain
                         description: Whether the members' volumes are kept (Retain) or deleted (Delete) when the RaftCluster
-                          is deleted.
+                          is deleted. Delete includes their quarantines.
                         enum:
                         - Retain
                         - Delete
@@ -134,7 +134,8 @@ spec:
                         default: Retain
                         description: Whether a member's volume is kept (Retain) or deleted (Delete) when the member is removed
                           by a scale-in. If a later scale-out reuses a retained volume, the new member moves the old data
-                          to a quarantine directory. The member may delete that directory when disk space runs low.
+                          to a quarantine directory. The member may delete that directory when disk space runs low. A volume
+                          is kept while it holds a quarantine that is not expendable.
                         enum:
                         - Retain
                         - Delete
@@ -1465,14 +1466,13 @@ spec:
                     pattern: ^[1-9][0-9]{0,3}[hd]$
                     type: string
                   encryptTo:
-                    default: []
-                    description: Public keys from `age-keygen`. If set, new objects are encrypted, and a restore needs one
-                      of the private keys.
                     items:
                       pattern: ^age1[a-z0-9]{58}$
                       type: string
                     maxItems: 16
                     type: array
+                    description: Public keys from `age-keygen`. If set, new objects are encrypted, and a restore needs one
+                      of the private keys. Omitting the field keeps the previous keys. Only an empty list ends the encryption.
                   serviceAccountName:
                     maxLength: 253
                     minLength: 1
@@ -1623,7 +1623,8 @@ spec:
                 default: None
                 description: Whether to back up the cluster before it is deleted. With Required, the deletion of the RaftCluster
                   waits until a final backup has been stored and verified. With None, the deletion proceeds immediately. Changing
-                  the value to None also unblocks a deletion that is already waiting.
+                  the value to None also unblocks a deletion that is already waiting. A deletion in the foreground stops the
+                  members first, so Required then keeps the volumes instead.
                 enum:
                 - None
                 - Required

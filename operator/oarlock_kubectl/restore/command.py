@@ -87,7 +87,11 @@ def restore(
         bool, typer.Option("--dry-run", help="Print the RaftCluster manifest instead of creating the cluster.")
     ] = False,
     yes: Annotated[
-        bool, typer.Option("--yes", help="Do not ask for confirmation before deleting an existing cluster or volumes.")
+        bool,
+        typer.Option(
+            "--yes",
+            help="Delete an existing cluster or volumes without confirmation, unless a quarantine would be lost.",
+        ),
     ] = False,
     timeout: Annotated[float, typer.Option(help="Maximum time to wait for the restore.", min=1.0)] = 1800.0,
     archive: archive_source.ArchiveOption = "",

@@ -2,7 +2,7 @@
 
 An existing cluster or its volumes are deleted only when three conditions hold:
 
-* The user has confirmed the deletion.
+* The user has confirmed the deletion. `--yes` does not cover a quarantine that is not expendable.
 * The backup is known to be complete.
 * The manifest of the new RaftCluster has been saved to a file.
 """
@@ -75,6 +75,7 @@ def create_cluster(
     from_archive = backup.backup_options is None
     if old and from_archive:
         require_archived(old[0])
+    _report_quarantines(objects, yes=yes)
     _confirm(name, old, claims, prompt=not yes, from_archive=from_archive)
     where = {"namespace": (*old, *objects)[0]["metadata"]["namespace"]}
     old = read_objects(kubectl, CLUSTERS, name) if old else old  # The user may have taken a long time to confirm.
@@ -157,6 +158,28 @@ def _keep_ca(kubectl: Kubectl, old: ReadOnlyManifest) -> None:
         f"the operator is not reconciling {name}, so the cluster's CA cannot be kept. When the cluster is re-created, "
         "its CA is replaced, and clients must load the new ca.crt"
     )
+
+
+def _report_quarantines(objects: tuple[ReadOnlyManifest, ...], *, yes: bool) -> None:
+    """Names the quarantines that the operator has recorded on the PVCs. Raises CommandError if nobody is asked."""
+    annotations = {item["metadata"]["name"]: item["metadata"].get("annotations") or {} for item in objects}
+    held = [
+        f"{found} on PVC {name}"
+        for name in annotations
+        if (found := annotations[name].get(names.QUARANTINES_ANNOTATION))
+    ]
+    if not held:
+        return
+    text = printable(
+        f"no backup includes these quarantines, which may be the only copy of some data: {'; '.join(held)}"
+    )
+    if yes:
+        remedy = (
+            "Nothing was deleted. Save what you need, and then run the command without --yes, or delete the "
+            f"quarantines. If their member is down, remove the PVC's annotation {names.QUARANTINES_ANNOTATION} instead"
+        )
+        raise CommandError(f"{text}. {remedy}", reason="in_the_way")
+    print_note(f"warning: {text}")
 
 
 def _confirm(

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
+
+from pydantic import ValidationError
 
 from oarlock.cli.output import CommandError, print_note
 from oarlock_kubectl import store_options
@@ -12,8 +15,12 @@ from oarlock_kubectl.create_backup import extract_backup_options
 from oarlock_kubectl.kubectl import BACKUPS, Kubectl, missing_permission
 from oarlock_kubectl.listing_pod import ListingPod
 from oarlock_kubectl.restore.latest_backup import choose_latest, format_origin
+from oarlock_operator import names
+from oarlock_operator.api.backup import NOT_TAKEN
 from oarlock_operator.api.base import ReadOnlyManifest
+from oarlock_operator.api.job import InheritedSettings
 from oarlock_operator.backups.job_protocol import ArchiveNote, BackupManifest
+from oarlock_operator.backups.jobs.pod import dump_settings
 
 NO_POD = ("forbidden", "not_installed", "kubectl_failed", "listing_failed")
 """The error reasons for a failure of the temporary Pod that lists the backups. Such a failure says nothing about the
@@ -43,6 +50,7 @@ def resolve_record(lister: ListingPod, name: str) -> tuple[dict[str, Any], Verif
     kubectl = lister.kubectl
     backup = _read_record(kubectl, name)
     destination, status = locate_stored_backup(backup), backup["status"]
+    lister = replace(lister, job_settings=_read_job_settings(backup))
 
     def check() -> None:
         now = _read_record(kubectl, name)
@@ -111,7 +119,7 @@ def try_manifest(lister: ListingPod, destination: ReadOnlyManifest) -> BackupMan
 def locate_stored_backup(backup: ReadOnlyManifest) -> dict[str, Any]:
     """Returns a RaftBackup's location as fields of `spec.bootstrap.restore`.
 
-    Raises CommandError if the RaftBackup has not succeeded or is being deleted.
+    Raises CommandError if the RaftBackup has no complete backup or is being deleted.
     """
     status, name = backup.get("status") or {}, backup["metadata"]["name"]
     if "deletionTimestamp" in backup["metadata"]:
@@ -119,7 +127,7 @@ def locate_stored_backup(backup: ReadOnlyManifest) -> dict[str, Any]:
     condition = next(
         (condition for condition in status.get("conditions", ()) if condition["type"] == "Succeeded"), None
     )
-    if condition is None or condition["status"] != "True":
+    if condition is None or (condition["status"] != "True" and condition["reason"] != NOT_TAKEN):
         why = f"{condition['reason']}: {condition['message']}" if condition is not None else "It has not started yet."
         raise CommandError(f"the RaftBackup {name} is not a complete backup. {why}", reason="no_backup")
     destination = store_options.replace_directory(
@@ -127,6 +135,14 @@ def locate_stored_backup(backup: ReadOnlyManifest) -> dict[str, Any]:
     )
     account = backup["spec"].get("serviceAccountName")
     return {**destination, **({"serviceAccountName": account} if account else {})}
+
+
+def _read_job_settings(backup: ReadOnlyManifest) -> ReadOnlyManifest:
+    inherited = None
+    with suppress(ValidationError):
+        annotations = backup["metadata"].get("annotations") or {}
+        inherited = InheritedSettings.model_validate_json(annotations.get(names.JOB_ANNOTATION, "{}"))
+    return {**dump_settings(inherited), **(backup["spec"].get("job") or {})}
 
 
 def _read_record(kubectl: Kubectl, name: str) -> ReadOnlyManifest:

@@ -46,13 +46,13 @@ class Archive(Model):
         description="How far back every point stays restorable, in hours or days, such as `36h` or `30d`.",
     )
     encrypt_to: Annotated[
-        tuple[Annotated[str, Field(pattern=r"^age1[a-z0-9]{58}$")], ...],
+        tuple[Annotated[str, Field(pattern=r"^age1[a-z0-9]{58}$")], ...] | None,
         Field(
             max_length=16,
             description="Public keys from `age-keygen`. If set, new objects are encrypted, and a restore needs one of "
-            "the private keys.",
+            "the private keys. Omitting the field keeps the previous keys. Only an empty list ends the encryption.",
         ),
-    ] = ()
+    ] = None
     service_account_name: Annotated[
         str | None,
         Field(

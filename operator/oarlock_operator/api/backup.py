@@ -19,6 +19,9 @@ INT64: Any = {"format": "int64"}
 INT32: Any = {"format": "int32"}
 TIME: Any = {"format": "date-time"}
 
+NOT_TAKEN = "NotTaken"
+"""The reason of Succeeded=False if the RaftBackup refers to an earlier backup of its name, which can be restored."""
+
 
 class ClusterName(Model):
     name: Annotated[
@@ -84,11 +87,12 @@ class BackupStatus(Model):
             max_length=16,
             description="Conditions of the backup. The condition Succeeded is True when the backup is stored. Its "
             "reason is then Verified, or Unchecked if the checks of a restore could not run. "
+            "If it is False with the reason NotTaken, the status describes an earlier backup with the same name. "
             "The condition Removed is present while the stored backup is being "
             "deleted together with the RaftBackup. If Removed is False, its message explains what prevents the "
             "deletion. The condition Stalled is present if the backup has failed or one of its Jobs cannot run. "
             "Otherwise, the condition Reconciling is present until the backup is stored. The condition "
-            "Owned is False if the stored backup belongs to a RaftBackup in another namespace or Kubernetes cluster. "
+            "Owned is False if the stored backup may belong to a different RaftBackup. "
             "In that case, this RaftBackup never deletes the stored backup.",
             json_schema_extra=MAP_BY_TYPE,
         ),

@@ -67,13 +67,14 @@ class Retention(Model):
     when_deleted: Policy = Field(
         default="Retain",
         description="Whether the members' volumes are kept (Retain) or deleted (Delete) when the RaftCluster is "
-        "deleted.",
+        "deleted. Delete includes their quarantines.",
     )
     when_scaled: Policy = Field(
         default="Retain",
         description="Whether a member's volume is kept (Retain) or deleted (Delete) when the member is removed by a "
         "scale-in. If a later scale-out reuses a retained volume, the new member moves the old data to a quarantine "
-        "directory. The member may delete that directory when disk space runs low.",
+        "directory. The member may delete that directory when disk space runs low. A volume is kept while it holds a "
+        "quarantine that is not expendable.",
     )
 
 
@@ -719,7 +720,8 @@ class Spec(Model):
         default="None",
         description="Whether to back up the cluster before it is deleted. With Required, the deletion of the "
         "RaftCluster waits until a final backup has been stored and verified. With None, the deletion proceeds "
-        "immediately. Changing the value to None also unblocks a deletion that is already waiting.",
+        "immediately. Changing the value to None also unblocks a deletion that is already waiting. A deletion in the "
+        "foreground stops the members first, so Required then keeps the volumes instead.",
     )
     final_backup_destination: Annotated[
         FinalDestination | None,

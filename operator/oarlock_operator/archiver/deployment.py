@@ -3,6 +3,7 @@
 * The Pod has the settings and the network access of a backup Job, and none of the labels that select members.
 * The Pod is replaced when a credential changes, so that it never depends on how soon the kubelet updates a file.
 * Without a PVC, the old Pod runs until the new one is ready. Archivers may overlap, whereas a pause could leave a gap.
+* Only an empty `encryptTo` ends the encryption. If the field is omitted, the Deployment keeps its keys.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ def build_deployment(
     pod["containers"][0] |= {
         "name": CONTAINER,
         "command": ["python3", "-m", "oarlock_operator.archiver.launch"],
-        "args": _build_arguments(world, archive, owner),
+        "args": _build_arguments(world, archive, owner, _choose_encryption(archive, live)),
         "ports": [{"name": "metrics", "containerPort": names.PROGRESS_PORT, "protocol": "TCP"}],
         "readinessProbe": probe | {"periodSeconds": 5},
         "livenessProbe": probe | {"periodSeconds": 30, "failureThreshold": 6},
@@ -96,13 +97,22 @@ def _choose_owner(cluster: Cluster, kubernetes: str, live: Manifest | None) -> s
     return recorded if recorded.startswith(f"{cluster.scope}@") else f"{cluster.scope}@{kubernetes}"
 
 
+def _choose_encryption(archive: Archive, live: Manifest | None) -> list[str]:
+    """Returns the archiver's options. The previous keys also apply to a new destination, which records none yet."""
+    if archive.encrypt_to is not None:
+        return [f"--encrypt-to={key}" for key in archive.encrypt_to] or ["--end-encryption"]
+    containers = live["spec"]["template"]["spec"]["containers"] if live is not None else ()
+    arguments = (argument for one in containers if one["name"] == CONTAINER for argument in one.get("args", ()))
+    return [argument for argument in arguments if argument.startswith("--encrypt-to=")]
+
+
 def _choose_scheme(world: ObservedState) -> str:
     """Returns a scheme that every member accepts, also during a migration to or from TLS."""
     strict = {pod.tls_stage.scheme for pod in world.pods if pod.tls_stage is not TlsStage.BOTH}
     return strict.pop() if len(strict) == 1 else find_target_stage(world).scheme
 
 
-def _build_arguments(world: ObservedState, archive: Archive, owner: str) -> list[str]:
+def _build_arguments(world: ObservedState, archive: Archive, owner: str, encryption: list[str]) -> list[str]:
     cluster, scheme = world.cluster, _choose_scheme(world)
     # One surplus member is included, because it may be replacing the only regular member.
     pods = [names.pod(cluster.name, ordinal) for ordinal in list_ordinals(world)[: cluster.spec.replicas + 1]]
@@ -111,7 +121,7 @@ def _build_arguments(world: ObservedState, archive: Archive, owner: str) -> list
         *("archive", "run", "--output=json", f"--token-file={SECRETS}/token", f"--listen=:{names.PROGRESS_PORT}"),
         *(f"--interval={archive.interval_seconds}s", f"--keep={archive.keep}", f"--owner={owner}"),
         *(f"--peer={names.peer_url(cluster.name, cluster.namespace, pod, scheme)}" for pod in pods),
-        *(f"--encrypt-to={key}" for key in archive.encrypt_to),
+        *encryption,
         f"--note={job_pod.escape_json(note.model_dump_json())}",
     ]
 

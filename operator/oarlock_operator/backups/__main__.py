@@ -144,4 +144,5 @@ async def main() -> int:
 
 if __name__ == "__main__":
     logs.configure("INFO", "json")
+    os.umask(os.umask(0) | 0o007)  # A backup contains all data, so only its owner and the Pod's fsGroup may read it.
     sys.exit(asyncio.run(main()))

@@ -10,7 +10,7 @@ from typing import Annotated, TypeVar
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from .. import names
-from ..api.backup import BackupSpec, BackupStatus, ScheduleSpec, ScheduleStatus
+from ..api.backup import NOT_TAKEN, BackupSpec, BackupStatus, ScheduleSpec, ScheduleStatus
 from ..api.base import Manifest
 from ..api.job import InheritedSettings
 from ..api.spec import Restore
@@ -38,6 +38,12 @@ class BackupRecord(BaseModel):
     kubernetes: str | None = None  # the owner's Kubernetes cluster (`ObservedBackups.kubernetes`); None if unknown
     taken_by: str = ""  # the UID of the only RaftBackup that may take the backup
     held_by: str = ""  # the UID of the last RaftBackup that was recognized as the owner
+    confirmed: bool = False  # whether a user has taken over a backup that was found by name
+
+    @property
+    def is_found_by_name(self) -> bool:
+        """Whether nothing but its name connects the RaftBackup with the stored backup."""
+        return not (self.taken_by or self.confirmed)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +75,11 @@ class Backup:
             (condition.status for condition in self.status.conditions if condition.type == "Succeeded"), "Unknown"
         )
         return {"True": True, "False": False}.get(status)
+
+    @property
+    def is_stored(self) -> bool:
+        """Whether the status describes a complete backup, which an earlier RaftBackup may have taken."""
+        return self.succeeded is True or any(condition.reason == NOT_TAKEN for condition in self.status.conditions)
 
     @property
     def unchecked(self) -> bool:

@@ -6,9 +6,11 @@ Backup tools and GitOps tools re-create a RaftBackup without its UID and status,
   Job that takes the backup. A new backup is taken only if the record contains the RaftBackup's own UID. For every other
   RaftBackup, the operator only looks up an existing backup in the store.
 * If a RaftBackup has no record, it is either new or an earlier RaftBackup that was re-created from Git. To tell these
-  cases apart, the operator first searches the store for a backup with the same name.
-* A re-created RaftBackup owns its stored backup only if it is in the same namespace and Kubernetes cluster as the
-  original RaftBackup. With the annotation `oarlock.dev/take-over=true`, only the namespace must match. If the ownership
+  cases apart, the operator first searches the store for a backup with the same name. If the RaftBackup may stand for
+  that backup, it takes no new one, which would hide the only backup of a lost cluster from a restore.
+* A RaftBackup that takes no backup succeeds only if it cannot be a new request (`may_be_new_request`).
+* A re-created RaftBackup owns its stored backup only if it has the original's record, and is in the same namespace and
+  Kubernetes cluster. With the annotation `oarlock.dev/take-over=true`, only the namespace must match. If the ownership
   is in doubt, the backup is never deleted.
 """
 
@@ -26,6 +28,8 @@ from .observed_state import Backup, BackupRecord, ObservedBackups, job_of, parse
 SAME_RESTORE = timedelta(hours=1)
 """If a RaftBackup was created at most this long after its RaftCluster, a backup tool may have restored both objects
 together."""
+HOOK_ANNOTATIONS = ("helm.sh/hook", "argocd.argoproj.io/hook")
+"""These tools create a hook again under the same name whenever it must run, so each such object is a new request."""
 
 
 def find_record(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
@@ -38,7 +42,8 @@ def find_record(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
     )
     if record is None or not _owns(view, backup, record):
         return record
-    return record.model_copy(update={"held_by": backup.uid, "kubernetes": view.kubernetes or record.kubernetes or ""})
+    kubernetes = view.kubernetes or record.kubernetes or ""
+    return record.model_copy(update={"held_by": backup.uid, "kubernetes": kubernetes, "confirmed": not record.taken_by})
 
 
 def is_original(view: ObservedBackups, backup: Backup) -> bool:
@@ -48,9 +53,9 @@ def is_original(view: ObservedBackups, backup: Backup) -> bool:
 
 
 def is_foreign(view: ObservedBackups, backup: Backup) -> bool:
-    """Returns True if the stored backup may belong to a RaftBackup in another namespace or Kubernetes cluster."""
+    """Returns True if the stored backup may belong to a different RaftBackup."""
     backup_record = find_record(view, backup)
-    return backup_record is not None and backup_record.held_by != backup.uid
+    return backup_record is not None and not _owns(view, backup, backup_record)
 
 
 def find_directory(view: ObservedBackups, backup: Backup) -> str:
@@ -62,7 +67,12 @@ def is_recreated(view: ObservedBackups, backup: Backup) -> bool:
     """Returns True if the RaftBackup is known to have been re-created. Such a RaftBackup must never take a backup."""
     if (backup_record := find_record(view, backup)) is not None:
         return backup_record.taken_by != backup.uid
-    return backup.restored or bool(backup.final_of_cluster) or backup.at is not None
+    return not may_be_new_request(backup)
+
+
+def may_be_new_request(backup: Backup) -> bool:
+    """Returns False if Velero has restored the RaftBackup, or if it is a scheduled or final backup."""
+    return not (backup.restored or backup.final_of_cluster or backup.at)
 
 
 def plan_annotations(view: ObservedBackups, backup: Backup) -> dict[str, str | None]:
@@ -72,7 +82,9 @@ def plan_annotations(view: ObservedBackups, backup: Backup) -> dict[str, str | N
         return {}
     settings = inherit_settings(view, backup).model_dump_json(by_alias=True, exclude_none=True)
     desired = {
-        names.RECORD_ANNOTATION: backup_record.model_dump_json(),
+        names.RECORD_ANNOTATION: backup_record.model_dump_json(
+            exclude=None if backup_record.confirmed else {"confirmed"}
+        ),
         names.JOB_ANNOTATION: settings if settings != "{}" else None,
         names.TAKE_OVER_ANNOTATION: None,
     }
@@ -80,9 +92,11 @@ def plan_annotations(view: ObservedBackups, backup: Backup) -> dict[str, str | N
 
 
 def _owns(view: ObservedBackups, backup: Backup, record: BackupRecord) -> bool:
+    confirmed = backup.annotations.get(names.TAKE_OVER_ANNOTATION) == "true"
+    if record.is_found_by_name and not confirmed:
+        return False
     if backup.uid in (record.taken_by, record.held_by):
         return True
-    confirmed = backup.annotations.get(names.TAKE_OVER_ANNOTATION) == "true"
     return record.namespace == backup.namespace and (confirmed or record.kubernetes == view.kubernetes)
 
 
@@ -123,13 +137,13 @@ def _record_found_backup(view: ObservedBackups, backup: Backup) -> BackupRecord 
     job = job_of(view, backup, "find")
     if job is None or job.outcome is None or backup.succeeded is not None:
         return None
-    backup_manifest, may_be_new = job.outcome.taken, not (backup.restored or backup.final_of_cluster or backup.at)
+    backup_manifest, may_be_new = job.outcome.taken, may_be_new_request(backup)
     if backup_manifest is None:
         return _record_new_backup(backup) if job.outcome.not_found and may_be_new else None
     is_from_this_cluster = _is_from_current_cluster(view, backup, backup_manifest)
-    # The name is reused, for example by a Helm hook.
-    if may_be_new and (is_from_this_cluster or _restored_long_before(view, backup)):
-        return _record_new_backup(backup)
+    is_hook = any(key in backup.annotations for key in HOOK_ANNOTATIONS)
+    if may_be_new and (is_hook or is_from_this_cluster or _restored_long_before(view, backup)):
+        return _record_new_backup(backup)  # The name is reused.
     namespace = backup_manifest.owned_by.namespace if backup_manifest.owned_by is not None else ""
     kubernetes = view.kubernetes if is_from_this_cluster else backup_manifest.kubernetes
     return _build_record(backup, job.outcome.directory, namespace=namespace, kubernetes=kubernetes)

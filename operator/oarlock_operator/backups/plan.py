@@ -230,7 +230,7 @@ def _plan_removal(view: ObservedBackups, backup: Backup, image: str, *, queued: 
     deleting, desired = job_of(view, backup, "delete"), _build_job(view, backup, "delete", image)
     if deleting is not None and (deleting.ended == "Complete" or _failed_ownership_check(deleting)):
         return ReleaseBackup(backup)
-    if backup.succeeded is False or (backup.succeeded is None and ownership.is_original(view, backup)):
+    if not backup.is_stored and (backup.succeeded is False or ownership.is_original(view, backup)):
         # The backup did not complete, and the cleanup will probably fail for the same reason.
         failed = deleting is not None and bool(deleting.ended or deleting.refused)
         if failed or f"Job/{desired['metadata']['name']}" in view.rejections:
@@ -292,8 +292,7 @@ def plan_schedule(view: ObservedBackups, schedule: Schedule, now: datetime) -> B
 def plan_retention(view: ObservedBackups, schedule: Schedule, now: datetime) -> BackupStep | None:
     """Returns a step that deletes one backup that has expired under the schedule's retention policy, or None.
 
-    A stored backup may belong to a RaftBackup in another namespace or Kubernetes cluster. Such a backup is neither
-    deleted nor counted toward the retention limit.
+    A stored backup that may belong to a different RaftBackup is neither deleted nor counted toward the retention limit.
     """
     if schedule.deleting or explain_inactive(view, schedule) is not None:
         return None

@@ -34,6 +34,8 @@ def rebuild_spec(recorded: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]
     Also returns the names of the environment variables whose values the manifest does not record.
     """
     spec = deepcopy({field: recorded[field] for field in RECORDED_FIELDS if field in recorded})
+    if spec.get("archive", {}).get("encryptTo") == []:  # The archive may have been encrypted since the backup.
+        del spec["archive"]["encryptTo"]
     omitted = []
     for path, section in _find_sections(spec).items():
         if variables := section.get("env"):

@@ -9,7 +9,7 @@ from functools import partial
 from pydantic import BaseModel
 
 from .. import names
-from ..api.backup import BackupCondition, BackupStatus, ScheduleCondition, ScheduleStatus
+from ..api.backup import NOT_TAKEN, BackupCondition, BackupStatus, ScheduleCondition, ScheduleStatus
 from ..api.base import Manifest
 from ..api.status import INTENDED_REASONS, LastBackupStatus
 from ..state.observed import Cluster
@@ -125,7 +125,8 @@ def _collect_result_fields(
         changes["start_time"] = backup.status.start_time or format_timestamp(now)
     if job.progress is not None:
         changes["transferred_bytes"] = job.progress.transferred_bytes
-    if result.status and job.outcome is not None and (backup_manifest := job.outcome.taken) is not None:
+    is_stored = result.status or result.reason == NOT_TAKEN
+    if is_stored and job.outcome is not None and (backup_manifest := job.outcome.taken) is not None:
         changes |= {name: getattr(backup_manifest, name) for name in _FROM_MANIFEST}
         changes |= {"location": job.outcome.location, "transferred_bytes": backup_manifest.size_bytes}
         if not is_new_backup:
@@ -176,13 +177,15 @@ def _report_stored(location: str, backup_manifest: BackupManifest, note: str = "
 def _report_found(view: ObservedBackups, backup: Backup) -> ConditionValue:
     """Returns the Succeeded condition of a RaftBackup that looks up an existing backup instead of taking a new one.
 
-    The condition is True if the store has the backup that an earlier RaftBackup took.
+    The condition is True only if the RaftBackup was restored, and the store has the backup that it originally took.
     """
     make_condition, job = partial(ConditionValue, "Succeeded"), job_of(view, backup, "find")
     cluster, last = view.clusters.get(backup.spec.cluster.name), job.outcome if job is not None else None
     if not has_valid_cluster_name(backup):
         return make_condition(None, "ClusterNotFound", f"{backup.spec.cluster.name!r} is not a valid RaftCluster name.")
     if last is not None and last.taken is not None and backup.record is not None:
+        if ownership.may_be_new_request(backup):
+            return _report_not_taken(last.location, last.taken)
         earlier = (
             f" An earlier RaftBackup with the same name took it at {last.taken.taken_at}. Therefore, no new backup was "
             "taken. For a new backup, use a different name."
@@ -213,6 +216,16 @@ def _report_found(view: ObservedBackups, backup: Backup) -> ConditionValue:
             f"The stored backup cannot be looked up: {why}. The operator retries every 10 minutes.",
         )
     return _report_unfinished(view, backup, "find", "LookingUp", "is checking whether this backup is already stored")
+
+
+def _report_not_taken(location: str, earlier: BackupManifest) -> ConditionValue:
+    unchecked = " (unchecked)" if earlier.unchecked else ""
+    message = (
+        f"No backup was taken, because this name already belongs to the backup{unchecked} at {location}, taken at "
+        f"{earlier.taken_at} from the cluster ID {earlier.cluster_id}. A restore from this RaftBackup uses that "
+        "earlier backup. For a new backup, use a different name."
+    )
+    return ConditionValue("Succeeded", False, NOT_TAKEN, message)
 
 
 def _report_unfinished(
@@ -292,6 +305,13 @@ def _report_owned(view: ObservedBackups, backup: Backup) -> ConditionValue | Non
     if record.namespace != backup.namespace:
         return make_condition(
             False, "OtherNamespace", f"The stored backup belongs to the namespace {record.namespace}. {retention_note}"
+        )
+    if record.kubernetes == view.kubernetes:
+        return make_condition(
+            False,
+            "FoundByName",
+            f"The stored backup was found only by its name. {retention_note} To change that, annotate this RaftBackup "
+            f"with {names.TAKE_OVER_ANNOTATION}=true.",
         )
     return make_condition(
         False,
@@ -384,7 +404,7 @@ def list_failing_schedules(schedules: Iterable[Schedule], cluster: Cluster) -> l
 def find_last_success(view: ObservedBackups, schedule: Schedule) -> datetime | None:
     """Returns the start time of the schedule's last successful backup, even if that backup was deleted.
 
-    A backup does not count if it may belong to a RaftBackup in a different namespace or Kubernetes cluster.
+    A backup does not count if it may belong to a different RaftBackup.
     """
     backups = [
         backup
@@ -419,7 +439,7 @@ def find_last_backup(view: ObservedBackups, cluster: Cluster) -> LastBackupStatu
     backups = [
         LastBackupStatus(name=backup.name, time=backup.status.start_time, location=backup.status.location)
         for backup in view.backups
-        if backup.succeeded and backup.status.start_time and backup.status.cluster_id in ids
+        if backup.is_stored and backup.status.start_time and backup.status.cluster_id in ids
         if backup.spec.cluster.name == cluster.name and not _is_copied(view, backup)
     ]
     backups += [before] if before is not None else []

@@ -24,7 +24,7 @@ from oarlock.wire.admin_models import State
 
 from .. import names
 from ..api.base import Manifest
-from ..diagnosis import copies
+from ..diagnosis import copies, quarantines
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
 from ..diagnosis.disk_loss import must_discard
 from ..diagnosis.hibernation import is_resuming, list_ordinals, replicas_before
@@ -336,6 +336,7 @@ def _plan_claim(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> I
     """
     if (patch := pvc.build_common_patch(world.cluster, volume)) is not None:
         yield PatchMetadata(patch)  # It comes first, because a policy may reject any write without these labels.
+    yield from _record_quarantines(world, volume)
     yield from _plan_discard(world, diagnosis, volume)
     joining_id = _find_joining_member(world, diagnosis, volume)
     member = joining_id or _find_member_on(world, diagnosis, volume)
@@ -348,6 +349,13 @@ def _plan_claim(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> I
         manifest := pvc.build_expansion_patch(world.cluster, volume, member, new=new)
     ):
         yield Apply(manifest, optional=True)
+
+
+def _record_quarantines(world: ObservedState, volume: Volume) -> Iterator[ChildStep]:
+    reported = quarantines.find_reported(world, volume)
+    if reported not in (None, volume.quarantines) and pvc.is_managed(world.cluster, volume) and not volume.terminating:
+        changes = {"annotations": {names.QUARANTINES_ANNOTATION: ",".join(reported or ()) or None}}
+        yield PatchMetadata(build_merge_patch(volume.manifest, changes), optional=False)
 
 
 def _plan_discard(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> Iterator[ChildStep]:

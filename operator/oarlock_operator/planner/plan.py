@@ -62,7 +62,7 @@ from .rules.snapshots import plan_snapshot
 from .rules.storage_class import change_storage_class, report_class_change
 from .rules.tls import report_ca_rotation, update_member_urls, wait_for_certificate
 from .rules.upgrade_with_stop import advise_while_hibernated, prepare_upgrade, wait_for_stop
-from .rules.volume_replacement import drop_volumes, replace_volumes
+from .rules.volume_replacement import drop_volumes, replace_volumes, report_kept_volumes
 from .rules.wait_for_detach import await_request
 
 Rule: TypeAlias = Callable[[ObservedState, Diagnosis], Decision | None]
@@ -213,4 +213,5 @@ RULES: tuple[Rule, ...] = (
     report_class_change,
     report_outdated_pods,
     report_ca_rotation,
+    report_kept_volumes,
 )

@@ -5,6 +5,7 @@
 | The defaults, the Secrets and the NetworkPolicy of a new cluster, and the Secrets and Pods of a copy | Everything. |
 | The annotation of a PVC | The bootstrap, and adding members. |
 | The annotation that discards a PVC | The removal of its member. |
+| The annotation that records a PVC's quarantines | The removal of its member in a scale-in. |
 | A higher `minAvailable` in the budget | Adding members. |
 | A missing headless Service | The bootstrap, adding members, and disruptions. |
 | A missing StatefulSet, or a missing Secret that the Pods mount | The bootstrap, and disruptions. |
@@ -82,8 +83,7 @@ def _needs(world: ObservedState, diagnosis: Diagnosis, step: ChildStep, action: 
     bootstraps, adds = isinstance(action, Bootstrap), _adds_members(diagnosis, action)
     match kind:
         case "PersistentVolumeClaim" if isinstance(step, PatchMetadata):
-            node_id = step.manifest["metadata"]["annotations"][names.DISCARD_ANNOTATION]
-            return isinstance(action, Configure) and node_id not in _list_members(action)
+            return isinstance(action, Configure) and _needs_annotation(world, diagnosis, step.manifest, action)
         case "PersistentVolumeClaim":
             return bootstraps or adds
         case "PodDisruptionBudget" if isinstance(step, Apply):
@@ -95,6 +95,14 @@ def _needs(world: ObservedState, diagnosis: Diagnosis, step: ChildStep, action: 
         case "Secret":
             return bootstraps or _needs_secret(world, diagnosis, step, action)
     return False
+
+
+def _needs_annotation(world: ObservedState, diagnosis: Diagnosis, patch: Manifest, change: Configure) -> bool:
+    meta, staying = patch["metadata"], _list_members(change)
+    if node_id := meta["annotations"].get(names.DISCARD_ANNOTATION):
+        return node_id not in staying
+    ordinal = names.ordinal_of_claim(world.cluster.name, meta["name"]) or 0
+    return ordinal >= diagnosis.target and ordinal not in map(world.ordinal, staying)
 
 
 def _needs_statefulset(world: ObservedState, diagnosis: Diagnosis, action: Decision) -> bool:

@@ -196,6 +196,11 @@ class Volume:
         return bool(self.member) and self._annotation(names.DISCARD_ANNOTATION) == self.member
 
     @property
+    def quarantines(self) -> tuple[str, ...]:
+        """The quarantines that are not expendable, as they were last recorded (`diagnosis/quarantines.py`)."""
+        return tuple(filter(None, self._annotation(names.QUARANTINES_ANNOTATION).split(",")))
+
+    @property
     def temporary(self) -> bool:
         """Whether the PVC was created for a temporary extra member. Such a PVC is deleted when that member leaves."""
         return self._annotation(names.TEMPORARY_ANNOTATION) == "true"

@@ -23,7 +23,7 @@ def test_a_backup_reports_a_quota_and_is_found_again_after_it_was_recreated(foun
 
     def recreate(manifest: Object) -> Object:
         kube.create(manifest)
-        until("the backup is found", lambda: succeeded(backup()), 120)
+        until("the backup is found", lambda: backup().get("status", {}).get("location"), 120)
         assert not kube.find("job", "one-take", *where)
         return backup()
 
@@ -46,12 +46,14 @@ def test_a_backup_reports_a_quota_and_is_found_again_after_it_was_recreated(foun
         cluster = found("recorded")
         again = recreate(of(cluster, "RaftBackup", "one"))
         assert again["status"]["location"] == first["status"]["location"]
+        assert "NotTaken" in kube.kubectl("get", "raftbackups", *where)
 
         kube.kubectl("delete", "raftbackup", "one", "--cascade=foreground", *where)
         exported = of(cluster, "RaftBackup", "one", deletionPolicy="Delete")
         exported["metadata"] |= {"annotations": first["metadata"]["annotations"]}
-        exported["metadata"] |= {"finalizers": ["oarlock.dev/stored-backup"]}
+        exported["metadata"] |= {"finalizers": ["oarlock.dev/stored-backup"], "labels": {"velero.io/restore-name": "a"}}
         assert recreate(exported)["status"]["sha256"] == first["status"]["sha256"]
+        assert succeeded(backup())
         kube.kubectl("delete", "raftbackup", "one", *where, "--timeout=120s")
 
         kube.create(exported)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from datetime import timedelta
 from typing import Any
 
@@ -23,8 +24,10 @@ from tests.operator.backups.support import (
 )
 from tests.operator.fake.backups import BackupSim, copied
 
+from oarlock_kubectl.restore.source import locate_stored_backup
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
+from oarlock_operator.backups.observed_state import VELERO_LABEL
 from oarlock_operator.backups.plan import CONCURRENT_JOBS
 
 OURS = (names.RECORD_ANNOTATION, names.JOB_ANNOTATION, names.CREATED_FOR_ANNOTATION)
@@ -47,6 +50,8 @@ def restored(old: BackupSim, *, namespace: str = "default", ca: str = "first", g
     sim.stored, sim.manifests = old.stored, old.manifests
     for one in copied([*old.of(names.BACKUP_KIND), *old.of(names.SCHEDULE_KIND)]):
         kept = {key: one["metadata"].get(key, {}) for key in (() if git else ("labels", "annotations"))}
+        if not git:
+            kept["labels"] |= {VELERO_LABEL: "restore-1"}
         sim.put(one["kind"], one["metadata"]["name"], one["spec"], **kept)
     return sim
 
@@ -65,7 +70,8 @@ async def test_a_recreated_backup_finds_its_stored_backup(source: str, cluster_e
     if not cluster_exists:
         sim.remove(CLUSTER)
     await finish(sim)
-    assert (sim.condition("one")["status"], sim.condition("one")["reason"]) == ("True", "Verified")
+    expected = ("False", "NotTaken") if source == "git" else ("True", "Verified")
+    assert (sim.condition("one")["status"], sim.condition("one")["reason"]) == expected
     for field in ("location", "sizeBytes", "sha256", "clusterID"):
         assert status(sim)[field] == before[field]
     assert status(sim)["startTime"] == sim.manifests[before["location"]].taken_at
@@ -92,6 +98,38 @@ async def test_a_name_can_be_reused_long_after_the_cluster_was_restored(
     sim.put(names.BACKUP_KIND, "one", BACKUP)
     await finish(sim)
     assert len(stored(sim)) == count
+    assert sim.condition("one")["reason"] == ("Verified" if count == 2 else "NotTaken")
+
+
+@pytest.mark.parametrize("hook", ["helm.sh/hook", "argocd.argoproj.io/hook"])
+async def test_a_hook_always_takes_a_backup_and_deletes_only_its_own(hook: str) -> None:
+    sim = restored(await with_backup(BACKUP), git=True)
+    earlier = stored(sim)
+    sim.put(names.BACKUP_KIND, "one", DELETE, annotations={hook: "pre-upgrade"})
+    await finish(sim)
+    assert (sim.condition("one")["reason"], status(sim)["clusterID"]) == ("Verified", "empty")
+    await delete(sim)
+    assert stored(sim) == earlier
+
+
+async def test_a_backup_from_git_reports_that_it_took_none_and_restores_the_old_data() -> None:
+    old = await with_backup()
+    sim = restored(old, ca="second", git=True)
+    await live(sim, 30)
+    assert sim.condition("one", "Stalled")["reason"] == "NotTaken"
+    assert status(old)["location"] in sim.condition("one")["message"]
+    found = sim.objects[names.BACKUP_KIND, "one"]
+    found["status"]["location"] = f"pvc://backups/{status(sim)['location']}"  # The model reports only the directory.
+    assert locate_stored_backup(found)["persistentVolumeClaim"]["path"] == status(old)["location"]
+
+
+async def test_an_exported_manifest_that_is_applied_again_does_not_report_success() -> None:
+    sim = await with_backup(BACKUP)
+    annotations = sim.objects[names.BACKUP_KIND, "one"]["metadata"]["annotations"]
+    await delete(sim)
+    sim.put(names.BACKUP_KIND, "one", BACKUP, annotations=annotations)
+    await finish(sim)
+    assert (sim.condition("one")["status"], sim.condition("one")["reason"]) == ("False", "NotTaken")
 
 
 async def test_a_lookup_is_retried_until_the_store_can_be_read() -> None:
@@ -140,12 +178,27 @@ async def test_the_original_deletes_a_backup_of_an_earlier_release() -> None:
     assert not stored(sim)
 
 
-@pytest.mark.parametrize("git", [False, True])
-async def test_the_recreated_owner_deletes_its_stored_backup(git: bool) -> None:
-    sim = restored(await with_backup(), git=git)
+async def test_the_recreated_owner_deletes_its_stored_backup() -> None:
+    sim = restored(await with_backup())
     await finish(sim)
     await delete(sim)
     assert not stored(sim)
+
+
+@pytest.mark.parametrize("how", ["as found", "adopted by 0.7.0", "taken over"])
+async def test_a_backup_that_was_found_by_name_is_deleted_only_after_a_take_over(how: str) -> None:
+    sim = restored(await with_backup(), git=True)
+    await finish(sim)
+    meta = sim.objects[names.BACKUP_KIND, "one"]["metadata"]
+    if how == "adopted by 0.7.0":
+        record = json.loads(meta["annotations"][names.RECORD_ANNOTATION]) | {"held_by": meta["uid"]}
+        meta["annotations"][names.RECORD_ANNOTATION] = json.dumps(record)
+    elif how == "taken over":
+        meta["annotations"][names.TAKE_OVER_ANNOTATION] = "true"
+    await live(sim, 3)
+    assert sim.condition("one", "Owned").get("reason") == (None if how == "taken over" else "FoundByName")
+    await delete(sim)
+    assert len(stored(sim)) == (how != "taken over")
 
 
 @pytest.mark.parametrize(
@@ -162,7 +215,8 @@ async def test_a_copy_never_deletes_the_stored_backup(where: dict[str, Any], rea
     sim.objects[names.BACKUP_KIND, "one"]["metadata"]["finalizers"] = [names.STORED_FINALIZER]
     if looked_up:
         await finish(sim)
-        assert (sim.condition("one")["status"], sim.condition("one", "Owned")["reason"]) == ("True", reason)
+        assert sim.condition("one")["reason"] == ("NotTaken" if "git" in where else "Verified")
+        assert sim.condition("one", "Owned")["reason"] == reason
     await delete(sim)
     assert len(stored(sim)) == 1
 

@@ -18,6 +18,7 @@ from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.archiver.launch import HOME_VARIABLE, ROOT_CA_VARIABLE
 from oarlock_operator.backups.job_protocol import NAMESPACE_VARIABLE, ROOT_CA, identify_kubernetes
+from oarlock_operator.backups.recorded_spec import rebuild_spec
 from oarlock_operator.state.tls_stage import TlsStage, stage_of_template
 
 ARCHIVE = {"destination": {"s3": {"bucket": "backups", "prefix": "db", "credentialsSecretName": "s3"}}}
@@ -169,3 +170,24 @@ def test_copied_pod_does_not_start_the_archiver(namespace: str, ca: str, runs: b
     command = [sys.executable, "-m", "oarlock_operator.archiver.launch", "--version"]
     result = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True)
     assert ("oarlock" in result.stdout, "was copied" in result.stderr) == (runs, not runs)
+
+
+async def test_only_an_empty_list_of_keys_ends_the_encryption() -> None:
+    sim, key = await ArchiveSim(1).start(), "age1" + "q" * 58
+
+    async def options(archive: Manifest) -> list[str]:
+        sim.edit(archive=archive)
+        await sim.run(5, sim.operator)
+        return [one for one in sim.template["spec"]["containers"][0]["args"] if one.startswith("--en")]
+
+    assert await options(ARCHIVE) == []
+    assert await options(ARCHIVE | {"encryptTo": [key]}) == [f"--encrypt-to={key}"]
+    assert await options(ARCHIVE) == [f"--encrypt-to={key}"]
+    assert await options({"destination": {"persistentVolumeClaim": {"claimName": "new"}}}) == [f"--encrypt-to={key}"]
+    assert await options(ARCHIVE | {"encryptTo": []}) == ["--end-encryption"]
+    assert await options(ARCHIVE) == []
+
+
+def test_spec_from_a_backup_never_ends_the_encryption() -> None:
+    """Release 0.7.0 recorded an empty list for every unencrypted archive."""
+    assert rebuild_spec({"archive": ARCHIVE | {"encryptTo": []}}) == ({"archive": ARCHIVE}, [])

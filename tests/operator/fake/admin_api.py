@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from tests.operator.fake.cluster import Sim
 
 LAST_HEARTBEAT_SECONDS = 1.5  # A fault is already this old when a test injects it, so the next reconcile can see it.
-QUARANTINE = admin_models.QuarantineModel(name="quarantine-1", size_bytes=1)
 STORAGE = admin_models.StorageModel(healthy=True, free_bytes=1, wal_bytes=1, cut_bytes=0, low_on_space=False)
 
 
@@ -204,6 +203,8 @@ class FakeMembers(AccessCalls):
         if is_member:
             raise MemberError("is a member still", "still_a_member", 409)
         ordinal = int(pod["metadata"]["name"].rpartition("-")[2])
+        if not disk.corrupt:
+            disk.expendable |= {disk.quarantined + 1}
         disk.node_id, disk.cluster_id, disk.corrupt = self.sim.incarnation(ordinal), "", False
         disk.log, disk.snapshot, disk.copied_from = 0, None, ""
         disk.quarantined += 1
@@ -340,7 +341,7 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
         state_hash="",
         peers=peers,
         storage=STORAGE.model_copy(
-            update={"quarantines": [QUARANTINE] * disk.quarantined, "quarantines_known": True}
+            update={"quarantines": _list_quarantines(disk), "quarantines_known": True}
             | ({"low_on_space": True} if sim.is_full(pod) else {})
         ),
         snapshot=disk.snapshot,
@@ -394,3 +395,10 @@ def state_of(sim: Sim, name: str, disk: Disk, group: Group | None) -> State:
     if disk.node_id not in {m.id for m in group.voters}:
         return State.LAGGING
     return State.PARTICIPATING if group.leader and name not in sim.cut_off else State.ISOLATED
+
+
+def _list_quarantines(disk: Disk) -> list[admin_models.QuarantineModel]:
+    return [
+        admin_models.QuarantineModel(name=f"quarantine-{number}", size_bytes=1, expendable=number in disk.expendable)
+        for number in range(1, disk.quarantined + 1)
+    ]

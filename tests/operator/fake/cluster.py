@@ -202,6 +202,14 @@ class Sim:
             claim["metadata"]["finalizers"] = [*ours, finalizer] if finalizer else ours
             self.touch(claim)
 
+    def release_quarantines(self) -> None:
+        """Applies both remedies for a quarantine that keeps a PVC. Each disk still counts as having held data."""
+        for disk in self.disks.values():
+            disk.expendable = frozenset(range(1, disk.quarantined + 1))
+        for live in list(self.objects.values()):
+            if live["metadata"].get("annotations", {}).pop(names.QUARANTINES_ANNOTATION, None):
+                self.touch(live)
+
     def empty_disk(self, ordinal: int) -> None:
         """Wipes a member's data directory and restarts it, so that it is Idle with a new node ID."""
         claim = self.objects.get(("PersistentVolumeClaim", names.claim(NAME, ordinal)))

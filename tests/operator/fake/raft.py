@@ -32,7 +32,8 @@ class Disk:
     cluster_id: str = ""
     volume_uid: str | None = None
     corrupt: bool = False
-    quarantined: int = 0
+    quarantined: int = 0  # the number of quarantines
+    expendable: frozenset[int] = frozenset()  # the numbers of the expendable quarantines, which count from 1
     log: int = 0
     snapshot: admin_models.SnapshotModel | None = None
     frozen: str = ""  # the ID of the recovery request that froze the member

@@ -384,3 +384,41 @@ def test_rehearsal_has_the_limits_of_the_restore_job() -> None:
     pod = build_pod({"s3": S3, "target": {"latest": True}}, "a:1", 60, rehearse_for=Spec.model_validate({"job": job}))
     assert pod["spec"]["containers"][0]["resources"] == job["resources"]
     assert {"name": "tmp", "emptyDir": {"sizeLimit": "9Gi"}} in pod["spec"]["volumes"]
+
+
+@pytest.mark.parametrize("is_asked", [False, True])
+def test_quarantine_is_deleted_only_if_the_user_was_asked(monkeypatch: pytest.MonkeyPatch, is_asked: bool) -> None:
+    there = Namespace("three", claims=("data-three-0",))
+    get = there.get
+
+    def get_with_quarantine(kind: str, *what: str) -> FoundObjects:
+        found = get(kind, *what)
+        for item in (item for item in found.items if item.get("kind") == "PersistentVolumeClaim"):
+            item["metadata"]["annotations"] = {names.QUARANTINES_ANNOTATION: "quarantine-1"}
+        return found
+
+    monkeypatch.setattr(there, "get", get_with_quarantine)
+    monkeypatch.setattr(replacement, "stdin_is_terminal", lambda: True)
+    monkeypatch.setattr("typer.confirm", lambda *_, **__: True)
+    done = run(monkeypatch, there, "three", "--from", "one", *(() if is_asked else ("--yes",)))
+    assert "quarantine-1 on PVC data-three-0" in " ".join(done.output.split())
+    assert (done.exit_code, bool(there.done)) == (0 if is_asked else 1, is_asked)
+
+
+@pytest.mark.parametrize(("recorded", "user"), [(None, 1000), ({"securityContext": {"runAsUser": 2000}}, 2000)])
+def test_listing_pod_reads_a_pvc_as_the_user_of_the_jobs(
+    monkeypatch: pytest.MonkeyPatch, recorded: Any, user: int
+) -> None:
+    there: Any = Namespace("three")
+    there.clusters["three"]["spec"] = {"pod": {"securityContext": {"runAsUser": 1000}}}
+    pods = []
+
+    def record(_: ListingPod, pod: Any) -> None:
+        pods.append(pod)
+        raise CommandError("not run")
+
+    monkeypatch.setattr(ListingPod, "_run", record)
+    for destination in ({"persistentVolumeClaim": {"claimName": "backups"}}, {"s3": S3}):
+        with pytest.raises(CommandError, match="not run"):
+            ListingPod(there, 0, "operator:1", cluster="three", job_settings=recorded).list(destination)
+    assert [pod["spec"]["securityContext"].get("runAsUser") for pod in pods] == [user, None]

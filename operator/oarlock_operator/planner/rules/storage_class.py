@@ -13,6 +13,7 @@ from oarlock.cluster.transfer_reasons import TransferReason
 from ...diagnosis.diagnose import Diagnosis, choose_transfer_target
 from ...diagnosis.faults import Fault
 from ...diagnosis.pod_names import explain_stale_names
+from ...diagnosis.quarantines import explain_quarantines
 from ...diagnosis.storage_class import describe_progress, has_different_class, is_changing_class, needs_new_class
 from ...state.observed import MemberObservation, ObservedState, Volume
 from .. import pod_templates, safety
@@ -78,6 +79,10 @@ def find_start_obstacle(world: ObservedState, diagnosis: Diagnosis) -> Obstacle 
     """
     if pod_templates.read_live_hash(world) != pod_templates.render_spec(world).hash or pod_templates.is_recorded(world):
         return Obstacle("the rolling update must finish first")
+    for volume in world.volumes:
+        is_due = volume.ordinal < world.cluster.spec.replicas and has_different_class(world, volume)
+        if is_due and (why := explain_quarantines(world, volume)):
+            return Obstacle(why.rstrip("."))
     is_blind = world.surroundings is not None and bool(world.surroundings.hidden)
     unsafe = (Fault.NODE, Fault.DOWN) if is_blind else (Fault.NODE,)
     at_risk = [pod for pod in world.pods if pod.node and diagnosis.faults.get(pod.ordinal) in unsafe]

@@ -7,20 +7,25 @@ then stay Terminating forever. If the member still responds and has a healthy di
 resets the member, which moves its data to quarantine. A PVC is replaced only while the working voters are a quorum.
 Once a member has been removed on request, a proven leader is enough, because a sick voter needs that successor.
 
+No PVC is deleted while it holds a quarantine that is not expendable (see `diagnosis/quarantines.py`).
+
 A Pod cannot terminate while its disk hangs or its Node is off. The operator force-deletes it only if a user has
 requested the replacement. See safety rule 61 (requested replacements).
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from oarlock.cluster.quorum_size import quorum
 
 from ... import names
 from ...diagnosis.diagnose import Diagnosis
 from ...diagnosis.disk_loss import explain_replacement, is_replacement_requested
+from ...diagnosis.quarantines import explain_quarantines
 from ...resources.pvc import is_managed
 from ...state.observed import ObservedState, Volume
-from ..actions import Decision, DeleteVolume, RemovePod
+from ..actions import Decision, DeleteVolume, RemovePod, Wait
 from ..certificates import explain_postponement
 
 PROTECTION = "kubernetes.io/pvc-protection"
@@ -79,6 +84,8 @@ def explain_undeletable(world: ObservedState, volume: Volume) -> str:
         )
     if not is_managed(world.cluster, volume):
         return f"PVC {volume.name} was created for another RaftCluster. Delete it manually if you do not need its data."
+    if why := explain_quarantines(world, volume):
+        return why
     pod = names.pod(world.cluster.name, volume.ordinal)
     if world.surroundings is None or world.surroundings.mounts is None:
         return f"The operator has not yet checked whether another Pod uses PVC {volume.name}."
@@ -93,17 +100,28 @@ def drop_volumes(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     The PVC is deleted only if `whenScaled` is Delete, if it was never bound, or if it belonged to the extra member that
     runs during a storage class change.
     """
+    unused = _list_unused(world, diagnosis)
+    return next((DeleteVolume(volume, why) for volume, why in unused if not explain_quarantines(world, volume)), None)
+
+
+def report_kept_volumes(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+    """Reports the PVCs that `drop_volumes` keeps. No member needs their deletion, so the cluster counts as idle."""
+    messages = [explain_quarantines(world, volume) for volume, _ in _list_unused(world, diagnosis)]
+    return Wait("Idle", " ".join(filter(None, messages))) if any(messages) else None
+
+
+def _list_unused(world: ObservedState, diagnosis: Diagnosis) -> Iterator[tuple[Volume, str]]:
+    """Yields each unused PVC that is not retained, with the reason for its deletion."""
     configuration = diagnosis.configuration
     if not diagnosis.confirmed or configuration is None:
-        return None
+        return
     members = {world.ordinal(member.id) for member in configuration.members}
     pods = {pod.ordinal for pod in world.pods}
     for volume in world.volumes:
         is_managed = volume.cluster_uid == world.cluster.uid and not volume.terminating
         beyond = volume.ordinal >= max(diagnosis.replicas, world.live_replicas or 0, world.cluster.spec.replicas)
         if is_managed and beyond and volume.ordinal not in members | pods and (why := _explain_deletion(world, volume)):
-            return DeleteVolume(volume, why)
-    return None
+            yield volume, why
 
 
 def _explain_deletion(world: ObservedState, volume: Volume) -> str:
