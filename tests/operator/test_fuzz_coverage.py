@@ -114,7 +114,7 @@ def test_every_invariant_has_an_oracle_and_a_mutant_where_possible() -> None:
     assert named >= INVARIANTS, INVARIANTS - named
     mutated = {name for mutant in mutants_of("operator") if not mutant.test for name in mutant.caught_by}
     assert mutated <= named
-    # See test_admin_token.py, test_quorum_recovery.py, test_drain.py, test_requested_replacement.py and
-    # test_secure_defaults.py in controller/.
-    elsewhere = {"N20", "N27", "N28", "N29", "N31", "N54", "N60"}
+    # See test_admin_token.py, test_quorum_recovery.py, test_drain.py, test_requested_replacement.py,
+    # test_secure_defaults.py and test_quarantines.py in controller/.
+    elsewhere = {"N20", "N27", "N28", "N29", "N31", "N54", "N60", "N61"}
     assert named - mutated - elsewhere <= {"I22", "N3", "N6", "N13", "N16", "N19", "N22", "N23"}, named - mutated
