@@ -11,6 +11,7 @@ docs/use/command-line.md):
   unresponsive member therefore normally delays the request by only a second.
 * A request that gets 401 is sent once more if the credentials have changed in the meantime.
 * A wrong URL is reported immediately, because waiting or trying another member would not correct it.
+* All requests go to one cluster. They do not follow a restore, because they may depend on earlier responses.
 """
 
 from __future__ import annotations
@@ -21,11 +22,17 @@ from contextlib import contextmanager
 from typing import Any
 
 import httpx
+import msgspec
 
+from oarlock.base.http_clients import HttpClient
 from oarlock.client import diagnostics
+from oarlock.client.calls import JSON
+from oarlock.client.cluster_identity import CLUSTER_HEADER, Clusters, only_in
 from oarlock.client.diagnostics import CONNECT_SECONDS, GATEWAY
 from oarlock.client.endpoints import Endpoints
-from oarlock.client.retries import MAX_KEYS, PROMPT_SECONDS, KeyClock, is_undecided
+from oarlock.client.http_requests import HEADERS
+from oarlock.client.responses import check_response
+from oarlock.client.retries import MAX_KEYS, PROMPT_SECONDS, KeyClock, WriteIdentity, is_undecided
 from oarlock.client.sync import Client
 from oarlock.errors import CallError, WrongEndpoint
 
@@ -35,6 +42,7 @@ PAUSE_SECONDS = 0.5  # multiplied by the number of failed rounds
 RETRY_SECONDS = 30.0  # No further round starts after this time.
 PROBE_SECONDS = (1.0, 3.0)  # Probe timeouts. The second is for slow networks, and is used only if no member responded.
 RECORDED = (404, 409, 412)  # If a retried write gets one of these errors, its first attempt also changed nothing.
+MISDIRECTED = 421  # The member belongs to a different cluster, and has done nothing.
 TEMPORARY = (429, *GATEWAY)  # Another member, or a later attempt, may succeed.
 
 
@@ -54,6 +62,7 @@ class CommandClient(Client):
         # Duplicates are kept, because users repeat the URL of a load balancer to get retries.
         self._urls = self._credentials.access.listed_urls
         self._ordered: list[str] | None = None
+        self._cluster = ""
 
     @property
     def urls(self) -> list[str]:
@@ -66,8 +75,10 @@ class CommandClient(Client):
     def has_several_endpoints(self) -> bool:
         return len(self._urls) > 1
 
-    def prefer(self, urls: list[str]) -> None:
-        """Sets the order in which the same URLs are tried."""
+    def prefer(self, urls: list[str], clusters: Clusters) -> None:
+        """Sets the order in which the same URLs are tried, and adopts the one cluster that a survey has found."""
+        self._calls.endpoints.cluster.adopt(clusters)
+        self._cluster = self._calls.endpoints.cluster.id
         if urls != self._urls:
             self._urls, self._ordered = urls, None
             for url in urls[1:]:
@@ -77,6 +88,14 @@ class CommandClient(Client):
 
     def transact(self, body: bytes) -> dict[str, Any]:
         return self.run(self._calls.transact(body))
+
+    def write_batch(self, writes: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        """Returns the result of each write. Bytes are sent as base64."""
+        steps = self._calls.send(
+            "POST", "/v1/batch", msgspec.json.encode({"writes": writes}), JSON, write=WriteIdentity()
+        )
+        results: list[dict[str, Any]] = msgspec.json.decode(check_response(self.run(steps)).content)["results"]
+        return results
 
     def grant_lease(self, ttl: float) -> str:
         return self.run(self._calls.grant(ttl))
@@ -130,18 +149,18 @@ class CommandClient(Client):
 
     @contextmanager
     def connection(self, silence_seconds: float = SILENCE_SECONDS) -> Iterator[httpx.Client]:
-        """Yields an httpx client from the pool, and puts it back after the block.
-
-        The httpx client uses this client's token and CA.
-        """
-        http = self._pools.borrow()
-        http.timeout = httpx.Timeout(silence_seconds, connect=CONNECT_SECONDS)
-        http.auth = _RetryWithNewCredentials(self._calls.endpoints)
+        """Yields an httpx client that uses a connection from the pool, and this client's token and CA."""
+        transport = self._pools.borrow()
         try:
-            yield http
+            yield HttpClient(
+                transport=transport,
+                headers=HEADERS,
+                timeout=httpx.Timeout(silence_seconds, connect=CONNECT_SECONDS),
+                auth=_RetryWithNewCredentials(self._calls.endpoints),
+                trust_env=False,
+            )
         finally:
-            http.auth = httpx.Auth()
-            for unused in self._pools.give_back(http):
+            for unused in self._pools.give_back(transport):
                 unused.close()
 
     def ordered_urls(self) -> list[str]:
@@ -151,6 +170,17 @@ class CommandClient(Client):
             with self.connection() as http:
                 self._ordered = _responsive_first(urls, http)
         return list(self._ordered)
+
+    def _send(self, method: str, url: str, path: str, content: bytes, headers: Mapping[str, str]) -> httpx.Response:
+        with self.connection() as http:
+            response = http.request(
+                method, url + path, content=content or None, headers={**headers, **only_in(self._cluster)}
+            )
+        if response.is_success and (found := response.headers.get(CLUSTER_HEADER)):
+            self._cluster = self._cluster or found
+            if found != self._cluster:  # Release 0.7 ignores the request's header, and names its cluster in a list.
+                raise WrongEndpoint(f"{url} belongs to a different cluster: check the URL", reason="other_cluster")
+        return response
 
     def _request(
         self, method: str, path: str, content: bytes, headers: Mapping[str, str], *, write: bool, repeat: bool
@@ -165,10 +195,9 @@ class CommandClient(Client):
                 time.sleep(PAUSE_SECONDS * attempt)
             for url in self.ordered_urls():
                 try:
-                    with self.connection() as http:
-                        response = http.request(method, url + path, content=content or None, headers=dict(headers))
+                    response = self._send(method, url, path, content, headers)
                     diagnostics.check_port(url, response, write=write)
-                    temporary = repeat and response.status_code in TEMPORARY
+                    temporary = response.status_code == MISDIRECTED or (repeat and response.status_code in TEMPORARY)
                     try_next = temporary or diagnostics.another_member_may_apply(response)
                     is_decisive = response.is_success or response.status_code in RECORDED
                     if not try_next and (is_decisive or last is None or not last.unknown):

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Callable
 from functools import cached_property
 from math import inf
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 import httpx
 
+from oarlock.client.cluster_identity import CLUSTER_HEADER, only_in
 from oarlock.client.commands import CommandCall
 from oarlock.client.encoding import (
     key_path,
@@ -18,11 +18,22 @@ from oarlock.client.encoding import (
     lock_path,
     query_of,
     quoted_name,
+    to_base64,
     to_bytes,
     to_json,
 )
 from oarlock.client.endpoints import Endpoints
-from oarlock.client.responses import Item, check_response, item_in, item_of, result_of, text_in, was_found
+from oarlock.client.pages import KeyInfo, Page, items_of, key_infos_of, page_of
+from oarlock.client.responses import (
+    Item,
+    check_response,
+    error_of,
+    is_from_member,
+    item_of,
+    result_of,
+    text_in,
+    was_found,
+)
 from oarlock.client.retries import (
     QUICK_SECONDS,
     Retrier,
@@ -35,11 +46,11 @@ from oarlock.client.retries import (
 )
 from oarlock.client.txn_buffer import TxnBuffer
 from oarlock.client.typed_calls import Method, encode_call
-from oarlock.errors import Error
+from oarlock.errors import Error, Lost, Outcome
 
 __all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "FenceSource", "KeyListing", "LockEntry", "uuid7"]
 
-log = logging.getLogger("oarlock.client")
+T = TypeVar("T")
 
 TIMEOUT_SECONDS = 10.0
 # A keepalive or a release gets this many attempts per TTL, so that it reaches a healthy member before the lease
@@ -66,6 +77,7 @@ class LockEntry(NamedTuple):
     name: str
     token: int
     lease: str
+    cluster: str = ""  # A different cluster may have given the same token to a different holder.
 
 
 class KeyListing(NamedTuple):
@@ -75,12 +87,11 @@ class KeyListing(NamedTuple):
 
 
 class Calls:
-    def __init__(self, urls: list[str] | Callable[[], list[str]], timeout: float) -> None:
+    def __init__(self, urls: list[str] | Callable[[], list[str]], timeout: float, *, surveys: bool = False) -> None:
         self.endpoints, self.timeout = Endpoints(urls), timeout
         self.waiters: set[object] = set()  # this client's lock acquisitions (`LockLifecycle`) that are still waiting
-        self._retrier = Retrier(self.endpoints, timeout)
-        self.send = self._retrier.send
-        self._has_reported_detached_key = False
+        self._retrier = Retrier(self.endpoints, timeout, surveys=surveys)
+        self.send, self.survey = self._retrier.send, self._retrier.survey
 
     # -- keys -------------------------------------------------------------------------------------------------------
 
@@ -92,53 +103,89 @@ class Calls:
         ttl: float | None,
         if_revision: int | None,
         fence: FenceSource | None,
+        timeout: float | None = None,
     ) -> Steps[int]:
         parameters = {"lease": lease} if lease else {}
         if ttl is not None:
             parameters["ttl_seconds"] = str(ttl)
         headers = conditions(if_revision, fence)
         response = yield from self.send(
-            "PUT", key_path(key, parameters), to_bytes(value), headers, write=WriteIdentity()
+            "PUT", key_path(key, parameters), to_bytes(value), headers, write=WriteIdentity(), timeout=timeout
         )
         revision: int = check_response(response).json()["revision"]
         return revision
 
-    def get(self, key: str, revision: int | None) -> Steps[Item | None]:
-        return item_of(key, (yield from self.send("GET", key_path(key, _revision_parameters(revision)))))
+    def get(self, key: str, revision: int | None, timeout: float | None = None) -> Steps[Item | None]:
+        path = key_path(key, _revision_parameters(revision))
+        return item_of(key, (yield from self.send("GET", path, timeout=timeout)))
 
-    def delete(self, key: str, if_revision: int | None, fence: FenceSource | None) -> Steps[bool]:
+    def delete(
+        self, key: str, if_revision: int | None, fence: FenceSource | None, timeout: float | None = None
+    ) -> Steps[bool]:
         response = yield from self.send(
-            "DELETE", key_path(key), b"", conditions(if_revision, fence), write=WriteIdentity()
+            "DELETE", key_path(key), b"", conditions(if_revision, fence), write=WriteIdentity(), timeout=timeout
         )
         return was_found(response, "key_not_found")
 
+    def increment(
+        self, key: str, by: int, ttl: float | None, fence: FenceSource | None, timeout: float | None = None
+    ) -> Steps[int]:
+        body = to_json({"key_b64": to_bytes(key), "by": by} | ({} if ttl is None else {"ttl_seconds": ttl}))
+        headers = JSON | conditions(None, fence)
+        response = yield from self.send("POST", "/v1/increment", body, headers, write=WriteIdentity(), timeout=timeout)
+        if response.status_code == 404 and is_from_member(response) and error_of(response).code == "no_such_route":
+            reason = "the member cannot increment keys; upgrade the cluster, and check that it runs the key-value store"
+            outcome: Outcome = "unknown" if is_undecided(response) else "not_applied"
+            raise Error(reason, code="no_such_route", outcome=outcome, status=404)
+        value: int = check_response(response).json()["value"]
+        return value
+
     def delete_below(self, prefix: str, fence: FenceSource | None) -> Steps[int]:
-        path = "/v1/kv" + query_of({"prefix": prefix} if to_bytes(prefix) else {"all": "true"})
+        if not to_bytes(prefix):  # It usually comes from a setting that is not set.
+            raise ValueError("the prefix is empty, so it would match every key; to delete them all, call delete_all()")
+        return self._delete_many({"prefix": prefix}, fence)
+
+    def delete_all(self) -> Steps[int]:
+        return self._delete_many({"all": "true"}, None)
+
+    def _delete_many(self, parameters: dict[str, str], fence: FenceSource | None) -> Steps[int]:
+        path = "/v1/kv" + query_of(parameters)
         response = yield from self.send("DELETE", path, b"", conditions(None, fence), write=WriteIdentity())
         count: int = check_response(response).json()["deleted"]
         return count
 
     def listing(self, prefix: str, revision: int | None = None, *, only_first: bool = False) -> Steps[KeyListing]:
         """Reads the keys that start with a prefix, at one revision. The timeout applies to each page separately."""
-        items: list[Item] = []
-        path = "/v1/kv" + query_of(
-            {"prefix": prefix, **_revision_parameters(revision), **({"limit": "1"} if only_first else {})}
-        )
+        parameters = {"prefix": prefix, **_revision_parameters(revision), **({"limit": "1"} if only_first else {})}
+        return KeyListing(*(yield from self._pages(parameters, items_of, only_first=only_first)))
+
+    def key_infos(self, prefix: str, revision: int | None) -> Steps[tuple[list[KeyInfo], int, str]]:
+        """Works like `listing`, but reads no values."""
+        return self._pages({"prefix": prefix, "keys_only": "true", **_revision_parameters(revision)}, key_infos_of)
+
+    def _pages(
+        self, parameters: dict[str, str], convert: Callable[[Page], list[T]], *, only_first: bool = False
+    ) -> Steps[tuple[list[T], int, str]]:
+        items: list[T] = []
+        path, cluster = "/v1/kv" + query_of(parameters), ""
         while True:
-            response = check_response((yield from self.send("GET", path)))
-            body = response.json()
-            items += map(item_in, body["items"])
-            path = body.get("next", "")
+            response = check_response((yield from self.send("GET", path, b"", only_in(cluster))))
+            page, cluster = page_of(response), response.headers.get(CLUSTER_HEADER, "")
+            items += convert(page)
+            path = page.next
             if only_first or not path:
-                return KeyListing(items, body["revision"], response.headers.get("oarlock-cluster", ""))
+                return items, page.revision, cluster
 
-    def get_with_revision(self, key: str, revision: int | None) -> Steps[tuple[Item | None, int]]:
-        """Reads a key, and returns its item together with the revision at which the store was read.
-
-        The item is None if the key does not exist.
-        """
-        response = yield from self.send("GET", key_path(key, _revision_parameters(revision)))
-        return item_of(key, response), revision or int(response.headers["oarlock-revision"])
+    def read_into(self, draft: TxnBuffer, key: str, timeout: float | None = None) -> Steps[None]:
+        """Reads a key for a transaction. The first read determines the revision and the cluster of the others."""
+        while draft.revision != 0:
+            revision = draft.revision
+            path = key_path(key, _revision_parameters(revision))
+            response = yield from self.send("GET", path, b"", only_in(draft.cluster), timeout=timeout)
+            item, cluster = item_of(key, response), response.headers.get(CLUSTER_HEADER, "")
+            if draft.record_read(key, item, revision or int(response.headers["oarlock-revision"]), cluster):
+                return
+        draft.read[key] = None  # The store is empty at revision 0, which a request cannot name.
 
     def transact(self, body: dict[str, Any] | bytes, headers: dict[str, str] | None = None) -> Steps[dict[str, Any]]:
         """Sends a transaction to `/v1/txn`, and returns the decoded response.
@@ -153,28 +200,38 @@ class Calls:
         return self.send("POST", "/v1/txn", content, JSON | headers, write=WriteIdentity())
 
     def commit(self, draft: TxnBuffer, fence_headers: dict[str, str]) -> Steps[bool]:
-        """Commits a client-side transaction. Returns False if a key that it has read has changed."""
+        """Commits a client-side transaction. Returns False if a key that it has read, or the cluster, has changed."""
         if not draft.written and not fence_headers:
             return True
-        for key in draft.keys_with_unknown_lease():
-            draft.read[key], draft.revision = yield from self.get_with_revision(key, draft.revision)
+        for key in draft.keys_to_read():
+            yield from self.read_into(draft, key)
         draft.check_kept_leases()
-        response = yield from self._send_transaction(draft.body({}), fence_headers)
-        if response.status_code == 400 and "unknown field `ttl_seconds`" in response.text:
-            succeeded = yield from self._commit_with_leases(draft, fence_headers, response)
-        else:
-            succeeded = check_response(response).json()["succeeded"]
-        if not succeeded:
+        try:
+            while not (yield from self._try_commit(draft, only_in(draft.cluster) | fence_headers)):
+                if not (yield from self._correct_assumed_leases(draft)):
+                    return False
+        except Lost as error:
+            if fence_headers or error.code != "cluster_changed":
+                raise
             return False
-        if not self._has_reported_detached_key and (detached := draft.detached_keys()):
-            self._has_reported_detached_key = True
-            log.warning(
-                "A transaction assigned to the key %r, which therefore lost its lease or TTL and no longer expires. Use"
-                " t.put(key, value, keep_lease=True) to keep the lease, or t.put(key, value) to detach the key on"
-                " purpose. This client logs this warning only once.",
-                detached[0],
-            )
         return True
+
+    def _try_commit(self, draft: TxnBuffer, headers: dict[str, str]) -> Steps[bool]:
+        response = yield from self._send_transaction(draft.body({}), headers)
+        if response.status_code == 400 and "unknown field `ttl_seconds`" in response.text:
+            return (yield from self._commit_with_leases(draft, headers, response))
+        succeeded: bool = check_response(response).json()["succeeded"]
+        return succeeded
+
+    def _correct_assumed_leases(self, draft: TxnBuffer) -> Steps[bool]:
+        """Reads the leases of the keys that were assigned but not read. Returns True if an assumption was wrong."""
+        if not (assumed := draft.unread_assignments()):
+            return False
+        reads = to_json({"then": [{"get_b64": to_base64(to_bytes(key))} for key in assumed]})
+        results = check_response((yield from self.send("POST", "/v1/txn", reads, JSON))).json()["results"]
+        leases = [(result["item"] or {}).get("lease", "") for result in results]
+        draft.assumed_leases = dict(zip(assumed, leases, strict=True))
+        return draft.assumed_leases != assumed
 
     def _commit_with_leases(self, draft: TxnBuffer, headers: dict[str, str], rejection: httpx.Response) -> Steps[bool]:
         """Commits with a granted lease for each TTL, because a member of release 0.7 has rejected `ttl_seconds`."""
@@ -203,7 +260,7 @@ class Calls:
         lease: str = check_response(response).json()["lease"]
         return lease
 
-    def keep_alive(self, lease: str, ttl: float | None = None) -> Steps[float]:
+    def keep_alive(self, lease: str, ttl: float | None = None, cluster: str = "") -> Steps[float]:
         """Renews a lease, and returns the monotonic time at which the successful request was sent.
 
         The lease is valid for at least its TTL from that time.
@@ -212,14 +269,20 @@ class Calls:
         if not ttl:
             return sent_at(check_response((yield from self.send("POST", path))))
         timeout = min(self.timeout, max(ttl, ELECTION_SECONDS))
-        return sent_at(
-            check_response((yield from self.send("POST", path, longest=ttl / ATTEMPTS_PER_TTL, timeout=timeout)))
-        )
+        steps = self.send("POST", path, b"", only_in(cluster), longest=ttl / ATTEMPTS_PER_TTL, timeout=timeout)
+        return sent_at(check_response((yield from steps)))
 
-    def revoke(self, lease: str, write: WriteIdentity | None = None, ttl: float = inf) -> Steps[bool]:
+    def revoke(
+        self, lease: str, write: WriteIdentity | None = None, ttl: float = inf, cluster: str = ""
+    ) -> Steps[bool]:
         """Revokes a lease. Returns False if the lease had already expired or been revoked."""
         response = yield from self.send(
-            "DELETE", lease_path(lease), write=write or WriteIdentity(), longest=ttl / ATTEMPTS_PER_TTL
+            "DELETE",
+            lease_path(lease),
+            b"",
+            only_in(cluster),
+            write=write or WriteIdentity(),
+            longest=ttl / ATTEMPTS_PER_TTL,
         )
         return was_found(response, "lease_not_found")
 
@@ -289,11 +352,12 @@ def conditions(if_revision: int | None, fence: FenceSource | None) -> dict[str, 
         if not getattr(fence, "token", 0):
             raise TypeError("fence must be a lock that is held; use the lock within its `with` block")
         headers["oarlock-fence"] = f"{quoted_name(fence.name)};{fence.token}"
+        headers |= only_in(fence.cluster if isinstance(fence, LockEntry) else "")
     return headers
 
 
 def _if_token(entry: LockEntry) -> dict[str, str]:
-    return {"if-match": f'"{entry.token}"'}
+    return {"if-match": f'"{entry.token}"'} | only_in(entry.cluster)
 
 
 def _revision_parameters(revision: int | None) -> dict[str, str]:

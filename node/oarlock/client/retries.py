@@ -5,8 +5,11 @@ This module does no I/O. It yields steps for `sync.py` and `aio.py` to perform. 
 * The timeout covers all attempts. If a member stays silent, the next attempt starts while the first one stays open. An
   unresponsive member therefore cannot use up the timeout, and a slow member can still respond.
 * All attempts of a write that can take effect carry the same idempotency key, so the write is applied at most once.
+  For the same reason, they all have the same caller.
 * An error has the outcome `not_applied` only if it is certain that no attempt was applied.
 * A rejected token or a wrong URL is final, unless the credentials or the endpoints have changed since the attempt.
+* A write that may have been applied is never repeated in a cluster that has replaced its own (`cluster_identity.py`),
+  because that cluster may have the write's effect without its idempotency key.
 
 The cluster rejects an unknown UUIDv7 that is five minutes old by the leader's clock, and reports that age. The client
 derives the leader's time from the age, and dates its next keys accordingly (safety rule 30, idempotency records).
@@ -20,25 +23,29 @@ derives the leader's time from the age, and dates its next keys accordingly (saf
 
 from __future__ import annotations
 
+import contextlib
 import secrets
 import time
 from collections.abc import Callable, Generator
-from typing import NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 import httpx
 
+from oarlock.client.cluster_identity import CLUSTER_HEADER, clusters_in, only_in, other_cluster
 from oarlock.client.endpoints import Endpoints
+from oarlock.client.http_requests import build_request
 from oarlock.client.responses import (
     error_of,
     is_from_member,
     is_members_error,
     is_temporary,
+    is_temporary_status,
     is_wrong_address,
     may_be_outdated,
     unreachable,
     verification_error,
 )
-from oarlock.errors import Error
+from oarlock.errors import Compacted, Error, Lost
 
 T = TypeVar("T")
 
@@ -64,14 +71,19 @@ MAX_KEYS = 3  # for one write
 HEARTBEAT_SECONDS = 1
 """The interval at which a member is asked to send heartbeats while a watch is idle or a lock request is waiting."""
 
-_BEFORE_THE_LOG = (401, 403, 507)
+BEFORE_THE_LOG = (401, 403, 507)
 """The HTTP statuses with which a member rejects a write before it looks up the write's idempotency key.
 
 Such a status therefore does not reveal whether another attempt of the write was applied.
 """
 
+WRITE = "oarlock.write"  # the extension of an httpx request that holds its `WriteIdentity`
+
 PROBE_PATH = "/v1/permissions"
 QUICK_SECONDS = 0.1
+
+STATUS_PATH = "/v1/status"
+SURVEY_SECONDS = 0.5  # An unresponsive member delays a client's first call by this time.
 
 
 class AttemptStep(NamedTuple):
@@ -90,16 +102,19 @@ class AttemptStep(NamedTuple):
     # If True, the request is a waiting command, which may take effect at any time until the connection is closed.
     is_waiting_command: bool = False
     may_be_slow: bool = False  # If True, the attempt must stay open after `seconds`, even if that takes a thread.
+    write: WriteIdentity | None = None
 
-    def build(self, http: httpx.Client | httpx.AsyncClient, seconds: float | None = None) -> httpx.Request:
+    def build(self, seconds: float | None = None) -> httpx.Request:
         """Builds the HTTP request, which times out if the member sends nothing for `seconds`.
 
         By default, `seconds` is the time left until the deadline.
         """
         if seconds is None:
             seconds = min(max(self.deadline - time.monotonic(), 0.001), LONGEST_SECONDS)
-        timeout = httpx.Timeout(seconds, connect=min(seconds, CONNECT_SECONDS))
-        return http.build_request(self.method, self.url, headers=self.headers, content=self.content, timeout=timeout)
+        timeout = {"connect": min(seconds, CONNECT_SECONDS), "read": seconds, "write": seconds}
+        request = build_request(self.method, self.url, self.headers, self.content, timeout)
+        request.extensions[WRITE] = self.write
+        return request
 
 
 class PauseStep(NamedTuple):
@@ -135,6 +150,10 @@ attempt that has finished, or with None if no attempt has.
 """
 
 
+class CallerChanged(httpx.ConnectError):
+    """An attempt was not sent, because the cluster would not recognize it as a retry."""
+
+
 class WriteIdentity:
     """Holds the idempotency key of one write, and records whether any attempt of the write may have been applied.
 
@@ -146,7 +165,18 @@ class WriteIdentity:
         self.created_at = self.unapplied_at = time.monotonic()  # No attempt was applied before `unapplied_at`.
         self.may_be_applied = False  # also true while an attempt is in flight, because the call may be canceled then
         self.may_have_hidden_attempt = False
+        self.cluster = ""  # the cluster of the latest attempt, if it is known
+        self.caller: str | bytes = ""  # the caller of the attempts that may be applied, if they have a credential
         self._outlives_key = outlives_key
+
+    def send_as(self, caller: str | bytes) -> None:
+        """Records the caller of an attempt. Raises CallerChanged, because a key belongs to one caller.
+
+        A lock request is exempt, because its earlier entry in the queue merely expires.
+        """
+        if caller and self.caller not in ("", caller) and not self._outlives_key:
+            raise CallerChanged("the credentials have changed")
+        self.caller = caller or self.caller
 
     def is_too_late(self, now: float) -> bool:
         """Returns True if the cluster may forget an applied attempt before a retry arrives."""
@@ -178,11 +208,37 @@ class KeyClock:
 
 
 class Retrier:
-    def __init__(self, endpoints: Endpoints, timeout: float) -> None:
+    def __init__(self, endpoints: Endpoints, timeout: float, *, surveys: bool = False) -> None:
         if not isinstance(timeout, (int, float)) or not timeout > 0:
             raise ValueError(f"timeout must be a positive number of seconds, not {timeout!r}")
         self.endpoints, self.timeout = endpoints, timeout
         self.key_clock = KeyClock()
+        self._surveys, self._survey_until = surveys, 0.0
+
+    def survey(self) -> Steps[None]:
+        """Asks all endpoints of a new client for their cluster. Raises Error if they belong to different clusters.
+
+        Otherwise, the order of the URLs would decide which cluster a program uses. The client also learns at which URLs
+        it may follow a restore. Concurrent calls wait for the first call's survey.
+        """
+        until = self._survey_until
+        while self._needs_survey() and until == self._survey_until and time.monotonic() < until:
+            yield PauseStep(SURVEY_SECONDS / 50)
+        if not self._needs_survey():
+            return
+        urls = self.endpoints.urls
+        self._survey_until = deadline = time.monotonic() + min(SURVEY_SECONDS, self.timeout / 4)
+        try:
+            statuses = yield from _statuses(urls, deadline)
+            self.endpoints.cluster.adopt(clusters_in(statuses))
+            if self.endpoints.confirmed:  # The members respond to calls, so a further survey would not help either.
+                self.endpoints.cluster.surveyed_urls = urls
+        finally:
+            self._survey_until = 0.0
+
+    def _needs_survey(self) -> bool:
+        urls = self.endpoints.urls
+        return self._surveys and len(urls) > 1 and urls != self.endpoints.cluster.surveyed_urls
 
     def send(
         self,
@@ -197,6 +253,7 @@ class Retrier:
         timeout: float | None = None,
         is_waiting_command: bool = False,
         may_be_slow: bool = False,
+        is_final: Callable[[Error], bool] | None = None,
     ) -> Steps[httpx.Response]:
         """Sends a request with retries, and returns a member's response, which may be an error response.
 
@@ -206,10 +263,16 @@ class Retrier:
         may delay its response on purpose, as it does for a lock request. After that delay, the client waits at most
         `longest` more seconds before it starts the next attempt. `timeout` replaces the client's timeout. Pass
         `is_waiting_command=True` for a command that the member keeps pending after it has raised `NotYet`. Such
-        a command can take effect at any time until its connection is closed.
+        a command can take effect at any time until its connection is closed. `is_final` selects further error
+        responses that are returned instead of being retried.
+
+        If `headers` name a cluster (`only_in`) that has been replaced, a GET raises Compacted, and any other request
+        raises Lost. The code is then `cluster_changed`.
         """
         timeout = self.timeout if timeout is None else timeout
         deadline = time.monotonic() + timeout + wait
+        if CLUSTER_HEADER not in (headers or {}):  # A survey must not delay a keepalive.
+            yield from self.survey()
         if write and not write.key:
             write.key = self.key_clock.new_key()
         attempt_seconds = min(ATTEMPT_SECONDS, timeout / 4, longest / 2)
@@ -219,7 +282,7 @@ class Retrier:
         if not callable(content):
             attempt_seconds = max(attempt_seconds, min(len(content) / UPLOAD_BYTES_PER_SECOND, timeout / 2))
         prompt_seconds = PROMPT_SECONDS + (wait if is_waiting_command else 0.0)
-        call, pause = _Call(self, write, attempt_seconds, prompt_seconds), FIRST_PAUSE_SECONDS
+        call, pause = _Call(self, write, attempt_seconds, prompt_seconds, is_final), FIRST_PAUSE_SECONDS
         reply: AttemptResult | None = None
         while True:
             for url in call.next_round():
@@ -233,8 +296,9 @@ class Retrier:
                 seconds = max(0.001, min(wait + attempt_seconds, remaining))
                 target = url + (path() if callable(path) else path)
                 keyed = {**(headers or {}), **({"idempotency-key": write.key} if write else {})}
+                keyed |= only_in(call.choose_cluster(method, keyed.get(CLUSTER_HEADER, "")))
                 request = AttemptStep(
-                    method, target, keyed, body, seconds, deadline, call, is_waiting_command, may_be_slow
+                    method, target, keyed, body, seconds, deadline, call, is_waiting_command, may_be_slow, write
                 )
                 call.started(url, request)
                 if (reply := (yield request)) is None:
@@ -261,8 +325,14 @@ class _Call:
     """Tracks the attempts of one request: which are still in flight, and the latest error of each endpoint."""
 
     def __init__(
-        self, retrier: Retrier, write: WriteIdentity | None, attempt_seconds: float, prompt_seconds: float
+        self,
+        retrier: Retrier,
+        write: WriteIdentity | None,
+        attempt_seconds: float,
+        prompt_seconds: float,
+        is_final: Callable[[Error], bool] | None,
     ) -> None:
+        self._is_final_error = is_final
         self._endpoints, self._write, self.attempt_seconds = retrier.endpoints, write, attempt_seconds
         self._key_clock, self._prompt_seconds, self._keys = retrier.key_clock, prompt_seconds, 1
         # Maps the id() of a request to the request, its endpoint, its start time and `Endpoints.urls` at that time.
@@ -284,6 +354,22 @@ class _Call:
         has_wrong_ca = not self._endpoints.confirmed and self._unverified >= UNVERIFIED_ROUNDS * len(self.errors)
         return not has_wrong_ca and any(map(is_temporary, self.errors.values()))
 
+    def choose_cluster(self, method: str, required: str) -> str:
+        """Returns the cluster for the next attempt. Raises Error if the request must not follow a replacement."""
+        cluster, write = self._endpoints.cluster, self._write
+        if write and write.may_be_applied and write.cluster:
+            if cluster.has_replaced(write.cluster):
+                reason = "the cluster was replaced while the write was unconfirmed; read the current state"
+                raise Error(reason, code="cluster_changed", outcome="unknown", status=410)
+            return write.cluster
+        if cluster.has_replaced(required):
+            kind, subject = (Compacted, "revision") if method == "GET" else (Lost, "lock or lease")
+            raise kind(f"the {subject} belongs to a cluster that has been replaced", code="cluster_changed")
+        chosen = required or cluster.id
+        if write:
+            write.cluster = chosen
+        return chosen
+
     def started(self, url: str, request: AttemptStep) -> None:
         """Raises Error if the attempt must not be sent."""
         now, write = time.monotonic(), self._write
@@ -294,7 +380,7 @@ class _Call:
             )
             raise Error(reason, code="idempotency_expired", outcome="unknown", status=409)
         if write and not write.may_be_applied:
-            write.unapplied_at = now
+            write.unapplied_at, write.caller = now, ""
         self.open[id(request)] = request, url, now, self._endpoints.urls
         self._update_write()
 
@@ -304,14 +390,24 @@ class _Call:
     def ended(self, reply: AttemptResult) -> httpx.Response | None:
         """Records that an attempt has ended. Returns its response, or None if the request should be retried.
 
-        Raises Error if a write gets one of the statuses in `_BEFORE_THE_LOG`. The member has then rejected the write
+        Raises Error if a write gets one of the statuses in `BEFORE_THE_LOG`. The member has then rejected the write
         without looking up its idempotency key, so the response does not show whether an earlier attempt was applied.
         """
         _, url, started_at, urls = self.open.pop(id(reply.request))
         result, has_changed = reply.result, self._endpoints.changed_since(urls)
         self._unverified = self._unverified + 1 if verification_error(result) else 0
+        if isinstance(result, CallerChanged):
+            reason = (
+                "the client's credentials have changed to a different name while a write was unconfirmed, so a repeat"
+                " could apply it twice; read the current state before you write again. To avoid this, name the"
+                " successor of the token NAME as NAME__2"
+            )
+            raise Error(reason, code="caller_changed", outcome="unknown")
         if isinstance(result, httpx.HTTPError):
+            self._endpoints.cluster.observe(url, "")
             error = unreachable(url, result)
+        elif mismatch := self._check_cluster(url, reply.request, result):
+            error = mismatch
         elif has_changed and not result.is_success and may_be_outdated(error_of(result)):
             error = error_of(result)
         elif self._corrects_key(result, time.monotonic() - started_at):
@@ -320,7 +416,7 @@ class _Call:
         elif self._is_final(url, result):
             self._endpoints.responded(url, result.headers)
             result.extensions["definitive"] = True
-            if self._write and result.status_code in _BEFORE_THE_LOG:
+            if self._write and result.status_code in BEFORE_THE_LOG:
                 self._update_write()
                 raise self.with_outcome(error_of(result))
             result.extensions["sent_at"] = started_at
@@ -333,6 +429,19 @@ class _Call:
         self._update_write()
         self._record_failure(url, error, timed_out=isinstance(result, httpx.TimeoutException))
         return None
+
+    def _check_cluster(self, url: str, request: AttemptStep, response: httpx.Response) -> Error | None:
+        """Records the cluster of a response. Returns an error if the request was meant for a different cluster."""
+        cluster, found = self._endpoints.cluster, response.headers.get(CLUSTER_HEADER, "")
+        cluster.observe(url, found, has_served=not is_temporary_status(response.status_code))
+        expected = request.headers.get(CLUSTER_HEADER) or cluster.id
+        if self._write:
+            self._write.cluster = self._write.cluster or expected
+        if not found or not expected or found == expected:
+            return None
+        error = other_cluster(url, found, expected)
+        error.outcome = "unknown" if response.is_success else error_of(response).outcome
+        return error
 
     def _corrects_key(self, response: httpx.Response, seconds: float) -> bool:
         """Replaces a key that was rejected as too old, and returns True, unless any attempt with it may take effect."""
@@ -351,6 +460,8 @@ class _Call:
         if response.is_success:
             return is_from_member(response)
         error = error_of(response)
+        if self._is_final_error is not None and self._is_final_error(error):
+            return True
         if is_wrong_address(error):  # if the address is known to be right, the cluster really lacks this route
             return is_members_error(error) and (is_from_member(response) or self._endpoints.is_member(url))
         return not is_temporary(error)
@@ -374,6 +485,24 @@ class _Call:
     def with_outcome(self, error: Error) -> Error:
         error.outcome = "unknown" if self._write and self._write.may_be_applied else "not_applied"
         return error
+
+
+def _statuses(urls: list[str], deadline: float) -> Steps[dict[str, dict[str, Any]]]:
+    """Requests the status from all URLs concurrently, and returns the statuses that arrive before the deadline."""
+    call, replies = object(), list[AttemptResult]()
+    for url in urls:
+        if reply := (yield AttemptStep("GET", url + STATUS_PATH, {}, b"", 0.0, deadline, call, may_be_slow=True)):
+            replies.append(reply)
+    while len(replies) < len(urls) and (remaining := deadline - time.monotonic()) > 0:
+        if reply := (yield PauseStep(remaining, call)):
+            replies.append(reply)
+    statuses = {}
+    for request, result in replies:
+        with contextlib.suppress(ValueError):  # The call's own request reports what is wrong with an endpoint.
+            status = result.json() if isinstance(result, httpx.Response) else None
+            if isinstance(status, dict) and "cluster_id" in status:
+                statuses[request.url.removesuffix(STATUS_PATH)] = status
+    return statuses
 
 
 def wait_while_responsive(steps: Steps[T], path: str) -> Steps[T]:
@@ -409,7 +538,7 @@ def _next_wait(attempt: AttemptStep) -> float:
 
 
 def _is_probe(reply: AttemptResult) -> bool:
-    return reply.request.method == "GET"
+    return reply.request.method == "GET" and reply.request.url.endswith(PROBE_PATH)
 
 
 def _has_leader(reply: AttemptResult) -> bool:

@@ -18,6 +18,7 @@ import httpx
 import msgspec
 
 from oarlock.client.calls import Calls, KeyListing
+from oarlock.client.cluster_identity import CLUSTER_HEADER, other_cluster
 from oarlock.client.encoding import query_of, to_base64, to_bytes
 from oarlock.client.responses import (
     Change,
@@ -102,6 +103,7 @@ class StreamState(ABC, Generic[T]):
         if self._pause:
             yield PauseStep(jittered(self._pause))
         self._pause = min(2 * self._pause, LAST_PAUSE_SECONDS) or FIRST_PAUSE_SECONDS
+        yield from self._calls.survey()
         return []
 
     def _choose_endpoint(self) -> float:
@@ -125,11 +127,14 @@ class StreamState(ABC, Generic[T]):
 
         If the response has an error status, the caller must read its body before calling this method.
         """
+        own, cluster = self._calls.endpoints.cluster, response.headers.get(CLUSTER_HEADER, "")
+        own.observe(self._url, cluster, has_served=response.is_success)
+        if cluster and own.id not in ("", cluster):
+            raise other_cluster(self._url, cluster, own.id)
         if not is_from_member(check_response(response)):
             raise foreign_response(response)
         self._calls.endpoints.responded(self._url, response.headers)
         self._is_open = True
-        cluster = response.headers.get("oarlock-cluster", "")
         if cluster and self._cluster and cluster != self._cluster:
             self._cluster_replaced(f"its ID changed from {self._cluster} to {cluster}")
         self._cluster = cluster or self._cluster
@@ -173,6 +178,7 @@ class StreamState(ABC, Generic[T]):
         timed_out = isinstance(cause, httpx.TimeoutException)
         self._unverified = self._unverified + 1 if verification_error(cause) else 0
         if not isinstance(cause, Error):
+            self._calls.endpoints.cluster.observe(self._url, "")
             closed = httpx.RemoteProtocolError("the stream was closed")
             cause = unreachable(self._url, cause if isinstance(cause, httpx.HTTPError) else closed)
         cause.outcome = "not_applied"
@@ -220,6 +226,8 @@ class WatchState(StreamState[Change]):
     ) -> None:
         if (key is None) == (prefix is None):
             raise TypeError("watch needs either a key or a prefix")
+        if current and since is not None:
+            raise TypeError("pass either since or current=True, because the current keys do not show past deletions")
         super().__init__(calls)
         self._previous = previous
         self._is_prefix, self._key = prefix is not None, prefix or key or ""
@@ -228,8 +236,14 @@ class WatchState(StreamState[Change]):
         self._known: dict[str, int] | None = {} if current else None  # the mod revision of each reported key
         self._must_list, self._must_verify = current, False
         self._checked_start = False
+        self._last: Change | None = None  # the last change of the stream's latest revision
+
+    def continues_after(self, change: Change) -> bool:
+        """Returns True if the stream has delivered further changes with the revision of the change just yielded."""
+        return self._last is not None and change is not self._last
 
     def prepare(self) -> Steps[list[Change]]:
+        self._last = None
         yield from super().prepare()
         if self._must_verify:
             self._verify((yield from self._calls.listing(self._key, only_first=True)))
@@ -241,13 +255,14 @@ class WatchState(StreamState[Change]):
         """Finds out why a member has reported an old revision: either that member lags, or the cluster was replaced.
 
         The argument `listing` comes from a linearizable read, so it has the cluster's current revision. If the watch
-        has already seen a higher revision, the cluster was replaced, and this method raises Compacted.
+        has seen a higher revision, or was told to resume after one, the cluster was replaced, and this method raises
+        Compacted.
         """
         self._must_verify = False
         if listing.revision < self._seen:
             raise self._cluster_changed_error(f"its revision went back from {self._seen} to {listing.revision}")
         if not self._checked_start and self._next is not None and self._next > listing.revision + 1:
-            log.warning("The watch starts at revision %d, but the cluster is only at %d", self._next, listing.revision)
+            raise self._cluster_changed_error(f"the watch starts at {self._next}, but it is only at {listing.revision}")
         self._checked_start = True
 
     def _cluster_changed_error(self, evidence: str) -> Compacted:
@@ -311,6 +326,7 @@ class WatchState(StreamState[Change]):
         if not is_first:  # the first line does not prove recovery, because even a member without a leader sends it
             self._record_recovery()
         changes = [change_in(event) for event in message.get("events", ())]
+        self._last = changes[-1] if changes else None
         if self._known is not None:
             for change in changes:
                 if change.type == "put":

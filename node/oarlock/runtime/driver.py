@@ -157,8 +157,8 @@ class Driver:
         )
         self.execution: ExecutionCoordinator | None = None
         if machine.executes_since:
-            thread, new_executor = user_threads.commands(loop, self.wake), cast(ExecutingMachine, machine).executor
-            self.execution = ExecutionCoordinator(context, replica, self.state, thread, new_executor)
+            thread, executing = user_threads.commands(loop, self.wake), cast(ExecutingMachine, machine)
+            self.execution = ExecutionCoordinator(context, replica, self.state, thread, executing)
         self._configure_replica()
         self.data.start(recovered)
         self.wake()
@@ -272,7 +272,14 @@ class Driver:
         self.wake()
 
     def note_version(self, peer: Handshake) -> None:
-        versions = MemberVersions(peer.version, peer.class_version, peer.holds_version, peer.holds_class_version)
+        versions = MemberVersions(
+            peer.version,
+            peer.class_version,
+            peer.holds_version,
+            peer.holds_class_version,
+            peer.keep_revisions,
+            peer.keep_history_seconds,
+        )
         self.replica.note_version(peer.node_id, versions)
         self.wake()
 

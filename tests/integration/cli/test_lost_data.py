@@ -131,8 +131,12 @@ async def test_evidence_that_arrives_during_a_restore_does_not_fail_it(
         assert response.status_code == 200, response.text
 
 
-def test_commands_prefer_an_endpoint_with_a_cluster_and_warn_of_two_clusters(tmp_path: Path) -> None:
+def test_commands_prefer_an_endpoint_with_a_cluster_and_reject_two_clusters(tmp_path: Path) -> None:
     warning = "the endpoints belong to different clusters"
+
+    def is_rejected(code: int, notes: str) -> bool:
+        return code == FAILED and warning in notes
+
     commands = (
         *(("put", "key", "value"), ("lock", "name", "--", "true"), ("top", "--once"), ("usage",), ("member", "list")),
         ("snapshot", "save", str(tmp_path / "backup")),
@@ -150,14 +154,16 @@ def test_commands_prefer_an_endpoint_with_a_cluster_and_warn_of_two_clusters(tmp
 
         shell(*bootstrap(first))
         for command in commands[:-1]:  # On a busy host, a member can miss the survey's deadline.
-            wait_until(lambda command=command: warning in shell.fails(*command)[1], str(command))
+            if command[0] != "top":
+                wait_until(lambda command=command: is_rejected(*shell.fails(*command)), str(command))
         wait_until(lambda: shell("top", "--once").startswith(f"Inconsistent: {warning}"))
 
 
-def test_unknown_variable_is_reported_without_its_value(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pod_reports_an_unknown_variable_without_its_value(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     wrong, right = "OARLOCK_ELECTION_TIMEOUT", "OARLOCK_ELECTION_TIMEOUT_MS"
     monkeypatch.setenv(wrong, "a-private-value")
     monkeypatch.setenv("OARLOCK_NO_CONSOLE", "1")
+    monkeypatch.setenv("OARLOCK_POD_UID", "1")
     with running(tmp_path, 1) as (member,):
         shell = Shell(tmp_path, [member])
         shell(*bootstrap(member))

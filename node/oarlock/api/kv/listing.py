@@ -9,7 +9,7 @@ from typing import Final
 from urllib.parse import quote_from_bytes
 
 import msgspec
-from msgspec import UNSET, Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from oarlock.api.http.asgi import JSON, NO_STORE, UNBUFFERED, Send, disconnect_of, respond
 from oarlock.api.http.errors import Headers, bad_request, problem_body, to_problem
@@ -27,16 +27,25 @@ from oarlock.kv.key_ranges import end_of_prefix
 from oarlock.kv.reads.query import MAX_PAGE_KEYS
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.sharing.usage import RequestUsage
+from oarlock.service.context import RequestContext
+from oarlock.service.kv.remaining_ttls import lifetimes
 from oarlock.service.reads.selections import RangeQuery, Selection
 from oarlock.service.store import Store
 
 _STREAMED: Final = ((b"content-type", NDJSON), NO_STORE, UNBUFFERED)
 
 
+class ListedKey(KeyResponse, kw_only=True):
+    """A key in a list. With `remaining_ttl`, a key that had a lease is described as it is now: `remaining_seconds` is
+    set if the key has its own TTL, and is 0 if the key no longer exists."""
+
+    remaining_seconds: float | UnsetType = UNSET
+
+
 class ListResponse(Struct):
     """One page of keys. If `more` is true, `next` is the relative URL of the next page at the same revision."""
 
-    items: list[KeyResponse]
+    items: list[ListedKey]
     revision: int
     more: bool
     next: OptionalText = UNSET
@@ -73,11 +82,13 @@ class ListRoutes:
         limit = number(parameters, "limit", 1, MAX_REVISION if streamed else MAX_PAGE_KEYS)
         if query.count_only and streamed:
             raise bad_request("count_only cannot be streamed; remove the header Accept: application/x-ndjson")
+        if (with_ttls := flag(parameters, "remaining_ttl")) and streamed:
+            raise bad_request("remaining_ttl cannot be streamed; remove the header Accept: application/x-ndjson")
         reader, selection, _ = await self._ranges.begin(
             headers.context, query, freshness, disconnect_of(request.receive)
         )
         with reader:
-            common = app.common_with_cluster(headers)  # The revision may advance before the first page is read.
+            common = app.common_headers(headers)  # The revision may advance before the first page is read.
             if head_only and (streamed or query.count_only):  # No header depends on the keys.
                 kind = _STREAMED if streamed else (JSON, NO_STORE)
                 return await _respond_head(send, [*common, *kind])
@@ -93,8 +104,17 @@ class ListRoutes:
             common.append((b"link", f'<{link}>; rel="next"'.encode()))
         if head_only:
             return await _respond_head(send, [*common, JSON, NO_STORE])
-        items = [item_json(KeyResponse, item, with_value=not query.keys_only) for item in page.items]
+        items = [item_json(ListedKey, item, with_value=not query.keys_only) for item in page.items]
+        if with_ttls:
+            await self._add_lifetimes(headers.context, page.items, items)
         return await _respond_json(send, common, ListResponse(items, page.revision, page.more, link), reader.usage)
+
+    async def _add_lifetimes(self, context: RequestContext, items: Sequence[KeyValue], bodies: list[ListedKey]) -> None:
+        leased = {item.key: body for item, body in zip(items, bodies, strict=True) if item.lease}
+        found = await lifetimes(self._app.consensus, context, list(leased))
+        for body, (lease, remaining_ms) in zip(leased.values(), found, strict=True):
+            body.lease = f"{lease:x}" if lease else UNSET
+            body.remaining_seconds = UNSET if remaining_ms is None else remaining_ms / 1000
 
 
 async def _stream_items(
@@ -182,6 +202,7 @@ _LIST = Route(
         query_parameter("after", {"type": "string"}, "Start the list after this key."),
         query_parameter("keys_only", {"type": "boolean"}, "Omit the values."),
         query_parameter("count_only", {"type": "boolean"}, "Return only the number of matching keys."),
+        query_parameter("remaining_ttl", {"type": "boolean"}, "Add the time left to each key that has its own TTL."),
         REVISION,
         MIN_REVISION,
         CONSISTENCY,
