@@ -105,7 +105,7 @@ def test_ttl_keys_have_their_own_limit(tmp_path: Path, monkeypatch: pytest.Monke
 def test_releases_succeed_with_a_full_idempotency_table(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: int
 ) -> None:
-    monkeypatch.setattr(idempotency, "MAX_RECORDS", 1)
+    monkeypatch.setattr(idempotency, "max_records", lambda _: 1)
     monkeypatch.setattr(idempotency, "RESERVED_RECORDS", 2)
     with closing(Driver(tmp_path / "state.mdb", KvMachine())) as driver:
         driver.version(version)

@@ -44,6 +44,8 @@ TTL_KEYS_SINCE: Final = 6
 """Keys with a TTL have their own limit, and their deadlines can be stored in the state (rule 29, lease timing)."""
 RELEASE_RESERVE_SINCE: Final = 6
 """A lock or a lease can be released while the table of idempotency records is full (rule 30, idempotency records)."""
+MORE_RECORDS_SINCE: Final = 6
+"""The table of idempotency records is four times as large (rule 30, idempotency records)."""
 PRIVATE_IDEMPOTENCY_KEYS_SINCE: Final = 6
 """An idempotency record belongs to the caller that created it (rule 30, idempotency records)."""
 PERMISSION_BYTES_SINCE: Final = 6

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
+from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.errors import Error, MachineError, NotYet, Rejected
 from oarlock.machine import idempotency
 
@@ -122,7 +123,8 @@ class KeyBudget:
         """
         while self._results and self._results[0][0] + LIFETIME_SECONDS < now:
             self._result_bytes -= self._results.popleft()[1]
-        has_space = records < idempotency.MAX_RECORDS // 2 and self._result_bytes < RESULT_BUDGET_BYTES
+        max_records = idempotency.max_records(OLDEST_SERVED_VERSION) // 2  # This fits every cluster version.
+        has_space = records < max_records and self._result_bytes < RESULT_BUDGET_BYTES
         return has_space and now >= self._paused_until
 
     def record_result(self, result_bytes: int, now: float) -> None:

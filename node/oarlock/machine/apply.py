@@ -345,7 +345,7 @@ class ApplyJob:
 
         See safety rule 30 (idempotency records).
         """
-        result = self._records.lookup(command, owner, context.time_ms, context.wall_ms)
+        result = self._records.lookup(command, owner, context.time_ms, context.wall_ms, context.cluster_version)
         if result is not None and result.status == Status.KEYS_FULL and self._may_use_reserve(command, context):
             return None
         return result
@@ -355,6 +355,6 @@ class ApplyJob:
         return is_active and not command.of_access and self._session.is_release(command.payload)
 
     def _store_result(self, command: Command, owner: bytes, result: Result, context: ApplyContext) -> None:
-        if result.status not in TRANSIENT and self._records.has_space_for(result):
+        if result.status not in TRANSIENT and self._records.has_space_for(result, context.cluster_version):
             self._records.store(command, owner, result, context.time_ms, context.cluster_version)
             self._records.sweep(context.time_ms, SWEEP_AFTER_COMMAND)

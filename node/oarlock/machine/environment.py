@@ -255,7 +255,7 @@ class Environment:
 
     @property
     def idempotency_records(self) -> int:
-        """The number of idempotency records, at most `idempotency.MAX_RECORDS` (safety rule 33, bounded resources)."""
+        """The number of idempotency records, at most `idempotency.max_records` (safety rule 33, bounded resources)."""
         return self._committed.position.records
 
     @property

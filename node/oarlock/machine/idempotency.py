@@ -4,7 +4,7 @@ Invariants (safety rule 30, idempotency records):
 * A record is kept for LIFETIME_MS of cluster time after the entry that created it, and is never evicted early. If the
   table is full, commands with new idempotency keys are rejected instead, except for releases (see RESERVED_RECORDS).
 * The content of the table does not depend on configuration, on a local clock, or on how many log entries share a
-  transaction. MAX_RECORDS and LIFETIME_MS are fixed by the cluster version. Expired records are removed as each log
+  transaction. `max_records` and LIFETIME_MS are fixed by the cluster version. Expired records are removed as each log
   entry is applied.
 * An expired record is treated as absent, even if it has not been removed yet.
 * From cluster version 6 on, a record belongs to the caller that created it, and other callers do not see it. A record
@@ -25,7 +25,7 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.base.token_names import caller_of
-from oarlock.cluster.versions import LARGE_REQUESTS_SINCE, PRIVATE_IDEMPOTENCY_KEYS_SINCE
+from oarlock.cluster.versions import LARGE_REQUESTS_SINCE, MORE_RECORDS_SINCE, PRIVATE_IDEMPOTENCY_KEYS_SINCE
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE, read_position
 from oarlock.machine.auth.tokens import AuthState
 from oarlock.machine.checksums import damaged, decoded
@@ -36,12 +36,6 @@ from oarlock.machine.records import RecordTree
 from oarlock.machine.tree_check import TreeCheck, check_equal_counts, running_sum
 
 LIFETIME_MS = 300_000
-MAX_RECORDS = 1_048_576
-"""The maximum number of idempotency records.
-
-The limit allows about 3,500 new idempotency keys per second. At roughly 100 bytes per record, a full table takes 100 to
-200 MiB.
-"""
 RESERVED_RECORDS = 131_072
 """From cluster version 6 on, the release of a lock or a lease is applied even if the table is full.
 
@@ -90,6 +84,11 @@ class IdempotencyRecord(Struct, frozen=True, array_like=True, gc=False):
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(IdempotencyRecord)
+
+
+def max_records(cluster_version: int) -> int:
+    """Allows about 14,000 new keys per second, or 3,500 in earlier versions. A record takes about 250 bytes on disk."""
+    return 4_194_304 if cluster_version >= MORE_RECORDS_SINCE else 1_048_576
 
 
 def uuid7_ms(key: str) -> int | None:
@@ -162,7 +161,7 @@ class IdempotencyTable:
         kept_bytes: int = 0,
     ) -> None:
         self._body_bytes, self.kept_bytes = body_bytes, kept_bytes
-        # With small results, MAX_RECORDS is enough to limit the total size.
+        # With small results, `max_records` is enough to limit the total size.
         self._counts_bytes = body_bytes > MAX_BODY_BYTES
         self._trees = trees
         self._oldest = trees.txn.cursor(trees.named[EXPIRY])
@@ -174,7 +173,7 @@ class IdempotencyTable:
     def digest_bytes(self) -> bytes:
         return self._digest.to_bytes(_DIGEST_BYTES, "big")
 
-    def lookup(self, command: Command, owner: bytes, time_ms: int, wall_ms: int) -> Result | None:
+    def lookup(self, command: Command, owner: bytes, time_ms: int, wall_ms: int, cluster_version: int) -> Result | None:
         """Looks up the command's idempotency key. Returns the stored result or a rejection if the command must not run.
 
         Returns None if the caller should apply the command. The caller must then pass the command's result to `store`.
@@ -199,13 +198,13 @@ class IdempotencyTable:
         created_ms = uuid7_ms(command.key)
         if created_ms is not None and created_ms + LIFETIME_MS < wall_ms:
             return Result(Status.KEY_EXPIRED, 0, (wall_ms - created_ms).to_bytes(8, "big"))
-        if self.count >= MAX_RECORDS or (self._counts_bytes and self.kept_bytes >= MAX_KEPT_BYTES):
+        if self.count >= max_records(cluster_version) or (self._counts_bytes and self.kept_bytes >= MAX_KEPT_BYTES):
             return Result(Status.KEYS_FULL, 0)
         return None
 
-    def has_space_for(self, result: Result) -> bool:
+    def has_space_for(self, result: Result, cluster_version: int) -> bool:
         """Returns False only for a release that was applied although the table is full."""
-        return self.count < MAX_RECORDS or (result.status == Status.OK and self.count < MAX_RECORDS + RESERVED_RECORDS)
+        return self.count < max_records(cluster_version) + (RESERVED_RECORDS if result.status == Status.OK else 0)
 
     def store(self, command: Command, owner: bytes, result: Result, time_ms: int, cluster_version: int) -> None:
         key = _stored_key(command.key.encode(), owner)
@@ -257,11 +256,12 @@ def has_record(trees: Trees, command: Command, owner: bytes, time_ms: int) -> bo
     return (own or _record_across_switch(trees, command, owner, time_ms)) is not None
 
 
-def rejects_new_key(key: str, wall_ms: int, records: int, kept_bytes: int) -> bool:
+def rejects_new_key(key: str, wall_ms: int, records: int, kept_bytes: int, cluster_version: int) -> bool:
     """Returns True if `IdempotencyTable.lookup` would reject a key that has no record."""
     created_ms = uuid7_ms(key)
     is_old = created_ms is not None and created_ms + LIFETIME_MS < wall_ms
-    return is_old or len(key.encode()) > MAX_KEY_BYTES or records >= MAX_RECORDS or kept_bytes >= MAX_KEPT_BYTES
+    is_full = records >= max_records(cluster_version) or kept_bytes >= MAX_KEPT_BYTES
+    return is_old or is_full or len(key.encode()) > MAX_KEY_BYTES
 
 
 def delete_records(trees: Trees) -> None:

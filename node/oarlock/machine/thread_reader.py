@@ -63,11 +63,12 @@ class ThreadReader:
         command's token must be valid.
         """
         txn, state = self.trees.txn, self._state
-        owner = idempotency.owner_of(command.by, state.access, state.position.cluster_version)
+        version = state.position.cluster_version
+        owner = idempotency.owner_of(command.by, state.access, version)
         with self.lock:
             if self._kept_bytes is None:
                 self._kept_bytes = applied_metadata.read_result_bytes(txn, self._own.state)
             if idempotency.has_record(with_own_trees(self.trees), command, owner, time_ms):
                 return True
         records = state.position.records + new_records
-        return idempotency.rejects_new_key(command.key, wall_ms, records, self._kept_bytes + new_bytes)
+        return idempotency.rejects_new_key(command.key, wall_ms, records, self._kept_bytes + new_bytes, version)

@@ -79,7 +79,7 @@ def _machine_tables(driver: Driver, trees: Trees) -> Iterator[LimitUsage]:
 def _idempotency_table(driver: Driver, trees: Trees) -> Iterator[LimitUsage]:
     share = _unexpired_share(trees, driver.core.time_ms_at(driver.now()))
     records = round(share * driver.environment.idempotency_records)
-    yield shared_limits.IDEMPOTENCY_RECORDS.usage(records, idempotency.MAX_RECORDS)
+    yield shared_limits.IDEMPOTENCY_RECORDS.usage(records, idempotency.max_records(driver.environment.cluster_version))
     if driver.context.machine.kept_result_bytes > idempotency.MAX_BODY_BYTES:
         result_bytes = round(share * read_result_bytes(trees.txn, trees.named[STATE]))
         yield shared_limits.IDEMPOTENCY_BYTES.usage(result_bytes, idempotency.MAX_KEPT_BYTES)

@@ -271,7 +271,7 @@ async def test_waiting_reads_beyond_the_limit_are_rejected_with_429(
 
 async def test_idempotency_keys_are_bounded(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Those that are known keep their results, and a write without one is taken."""
-    monkeypatch.setattr(idempotency, "MAX_RECORDS", MAX_KEYS)
+    monkeypatch.setattr(idempotency, "max_records", lambda _: MAX_KEYS)
     made = ProcessCluster(tmp_path)
     try:
         async with in_this_process(made, "a"):

@@ -79,7 +79,7 @@ def test_command_succeeds_while_the_idempotency_table_is_full(tmp_path: Path, mo
 
 
 def test_automatic_keys_leave_space_for_chosen_keys(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(idempotency, "MAX_RECORDS", 8)
+    monkeypatch.setattr(idempotency, "max_records", lambda _: 8)
     with cluster(tmp_path, 1) as (member,):
         for _ in range(20):
             member.do(Tally.add, 1)

@@ -129,7 +129,7 @@ def test_timestamp_is_extracted_only_from_a_valid_uuid7(key: str, ms: int | None
 
 def test_full_table_rejects_new_keys_and_evicts_none(counter: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules 30 and 33: the bound is reached; old keys and writes without a key go on; expiry makes room."""
-    monkeypatch.setattr(idempotency, "MAX_RECORDS", 3)
+    monkeypatch.setattr(idempotency, "max_records", lambda _: 3)
     for n in range(3):
         counter.command(keyed(f"k{n}"))
     assert counter.command(keyed("k3")) == Result(Status.KEYS_FULL, 0)

@@ -66,6 +66,10 @@ def test_retry_with_a_rotated_token_applies_once(store, before, after):
     assert store.environment.revision == 1
 
 
+def test_version_5_replays_with_its_smaller_table():
+    assert [idempotency.max_records(version) for version in (1, 5, 6)] == [1 << 20, 1 << 20, 1 << 22]
+
+
 def test_version_5_replays_with_shared_keys(old):
     old.change(SwitchAuth(True))
     assert old.put(old.issue("alice")) == old.put(old.issue("bob"))

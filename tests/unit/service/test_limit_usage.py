@@ -73,7 +73,7 @@ async def test_status_and_metrics_report_the_same_usage(tmp_path: Path) -> None:
     assert 0 < file_bytes < 1 << 20 < largest_bytes <= 1 << 40
     expected = {
         "leases": (2, 100_000),
-        "idempotency_records": (3, 1_048_576),
+        "idempotency_records": (3, 4_194_304),
         "tokens": (1, 10_000),
         "roles": (1, 1000),
         "permission_bytes": (0, 32 << 20),
@@ -103,7 +103,7 @@ async def test_ttl_keys_count_as_leases_in_an_earlier_cluster_version(tmp_path: 
 async def test_full_table_is_reported_until_its_records_expire_although_nothing_removes_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(idempotency, "MAX_RECORDS", 10)
+    monkeypatch.setattr(idempotency, "max_records", lambda _: 10)
     monkeypatch.setattr(collector, "INTERVAL_SECONDS", 0)
     monkeypatch.setattr(collector, "MIN_INTERVAL_SECONDS", 0)
     clock = Clock()

@@ -219,7 +219,7 @@ def http() -> list[Panel]:
             "Pending reads, idempotency keys and downloads",
             "Linearizable reads that are waiting for a response, idempotency keys (each is kept for five minutes), "
             "and clients that are downloading a snapshot. Normal: almost no waiting reads, and a number of "
-            "idempotency keys that rises and falls with the write rate. Above 65,536 reads, 1,048,576 keys or 4 "
+            "idempotency keys that rises and falls with the write rate. Above 65,536 reads, 4,194,304 keys or 4 "
             "downloads, the member responds with status 429.",
             "none",
             Query(gauge("oarlock_reads_waiting"), "{{pod}} reads"),
