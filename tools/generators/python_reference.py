@@ -41,7 +41,16 @@ SECTIONS: tuple[tuple[str, str, tuple[Any, ...]], ...] = (
     (
         "Results and utilities",
         "Import these names from `oarlock.client`.",
-        (client.Item, client.Listing, client.Change, client.Cancellation, client.uuid7, client.error_of),
+        (
+            client.Item,
+            client.Listing,
+            client.KeyInfo,
+            client.KeyInfoListing,
+            client.Change,
+            client.Cancellation,
+            client.uuid7,
+            client.error_of,
+        ),
     ),
     (
         "Exceptions",
@@ -56,6 +65,7 @@ SECTIONS: tuple[tuple[str, str, tuple[Any, ...]], ...] = (
             client.Lost,
             client.Compacted,
             client.Canceled,
+            client.BulkError,
         ),
     ),
     (

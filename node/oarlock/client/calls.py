@@ -27,8 +27,6 @@ from oarlock.client.pages import KeyInfo, Page, items_of, key_infos_of, page_of
 from oarlock.client.responses import (
     Item,
     check_response,
-    error_of,
-    is_from_member,
     item_of,
     result_of,
     text_in,
@@ -46,7 +44,7 @@ from oarlock.client.retries import (
 )
 from oarlock.client.txn_buffer import TxnBuffer
 from oarlock.client.typed_calls import Method, encode_call
-from oarlock.errors import Error, Lost, Outcome
+from oarlock.errors import Error, Lost
 
 __all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "FenceSource", "KeyListing", "LockEntry", "uuid7"]
 
@@ -132,12 +130,14 @@ class Calls:
     ) -> Steps[int]:
         body = to_json({"key_b64": to_bytes(key), "by": by} | ({} if ttl is None else {"ttl_seconds": ttl}))
         headers = JSON | conditions(None, fence)
-        response = yield from self.send("POST", "/v1/increment", body, headers, write=WriteIdentity(), timeout=timeout)
-        if response.status_code == 404 and is_from_member(response) and error_of(response).code == "no_such_route":
-            reason = "the member cannot increment keys; upgrade the cluster, and check that it runs the key-value store"
-            outcome: Outcome = "unknown" if is_undecided(response) else "not_applied"
-            raise Error(reason, code="no_such_route", outcome=outcome, status=404)
-        value: int = check_response(response).json()["value"]
+        steps = self.send("POST", "/v1/increment", body, headers, write=WriteIdentity(), timeout=timeout)
+        try:
+            value: int = check_response((yield from steps)).json()["value"]
+        except Error as error:
+            if error.code != "no_such_route":
+                raise
+            reason = f"{error}. If the URL is right, upgrade the cluster, because release 0.7 cannot increment keys"
+            raise Error(reason, code=error.code, outcome=error.outcome, status=error.status) from None
         return value
 
     def delete_below(self, prefix: str, fence: FenceSource | None) -> Steps[int]:

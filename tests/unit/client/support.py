@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 import secrets
 import time
@@ -50,6 +51,32 @@ def world(monkeypatch):
     monkeypatch.setattr(time, "monotonic", lambda: world.now)
     monkeypatch.setattr(time, "time_ns", lambda: int(world.now * 1e9))
     return world
+
+
+@pytest.fixture
+def run(monkeypatch):
+    """Runs a coroutine on an event loop that advances the clock instead of sleeping."""
+    now, loop = [1000.0], asyncio.SelectorEventLoop()
+
+    def select(seconds):
+        assert seconds is not None, "all tasks wait forever"
+        now[0] += seconds
+        return []
+
+    def run(coroutine):
+        with monkeypatch.context() as patch, asyncio.Runner(loop_factory=lambda: loop) as runner:
+            patch.setattr(loop._selector, "select", select)
+            patch.setattr(time, "monotonic", lambda: now[0])
+            patch.setattr(time, "time_ns", lambda: int(now[0] * 1e9))
+            return runner.run(coroutine)
+
+    return run
+
+
+def is_idle(client):
+    """Returns True if an `AsyncClient` has neither queued calls nor running requests."""
+    lanes = [lane for one in client._lanes_by_loop.values() for lane in (one._reads, one._writes, one._others)]
+    return not any(lane.first() or lane._flights for lane in lanes)
 
 
 def ok(body=None, status=200, leader="m1"):

@@ -1,4 +1,4 @@
-"""Tests the queue of `AsyncClient` against a simulated member, on a virtual clock."""
+"""Tests the queue for the calls that `AsyncClient` cannot merge, against a simulated member on a virtual clock."""
 
 from __future__ import annotations
 
@@ -7,35 +7,18 @@ import time
 
 import httpx
 import pytest
-from tests.unit.client.support import URLS, ok, problem
+from tests.unit.client.support import URLS, is_idle, ok, problem
+from tests.unit.client.support import run as run
 
 from oarlock.client import AsyncClient
-from oarlock.client.aio_queue import MAX_RUNNING, CallQueue
+from oarlock.client.lanes import MAX_RUNNING
+from oarlock.client.operations import MAX_MERGED_BYTES
 from oarlock.client.retries import PROBE_PATH, STATUS_PATH
 from oarlock.machine.idempotency import uuid7_ms
 
 TIMEOUT = 10
+LARGE = bytes(MAX_MERGED_BYTES)  # A put of this value is never merged.
 BODY = {"revision": 1, "result": 1, "lease": "1", "token": 1}
-
-
-@pytest.fixture
-def run(monkeypatch):
-    """Runs a coroutine on an event loop that advances the clock instead of sleeping."""
-    now, loop = [1000.0], asyncio.SelectorEventLoop()
-
-    def select(seconds):
-        assert seconds is not None, "all tasks wait forever"
-        now[0] += seconds
-        return []
-
-    def run(coroutine):
-        with monkeypatch.context() as patch, asyncio.Runner(loop_factory=lambda: loop) as runner:
-            patch.setattr(loop._selector, "select", select)
-            patch.setattr(time, "monotonic", lambda: now[0])
-            patch.setattr(time, "time_ns", lambda: int(now[0] * 1e9))
-            return runner.run(coroutine)
-
-    return run
 
 
 class Member:
@@ -60,13 +43,13 @@ class Member:
             self.open -= 1
 
     async def start_puts(self, count):
-        tasks = [asyncio.create_task(self.client.put(f"slow{number}", "v")) for number in range(count)]
+        tasks = [asyncio.create_task(self.client.put(f"slow{number}", LARGE)) for number in range(count)]
         await asyncio.sleep(0.1)
         return tasks
 
 
 CALLS = {
-    "put": lambda client: client.put("slow", "v"),
+    "put": lambda client: client.put("slow", LARGE),
     "do": lambda client: client.do("slow"),
     "query": lambda client: client.query("slow"),
 }
@@ -87,7 +70,7 @@ def test_a_burst_that_outlasts_the_timeout_succeeds_with_fresh_idempotency_keys(
 
     member = Member(0.9, respond)
     results, seconds = run(burst(member, call, 14))
-    assert (set(results), member.most_open, member.client._queues) == ({1}, MAX_RUNNING, {})
+    assert (set(results), member.most_open, is_idle(member.client)) == ({1}, MAX_RUNNING, True)
     assert seconds > TIMEOUT
 
 
@@ -100,12 +83,12 @@ def test_overdue_attempts_take_slots_until_their_calls_end(run):
     async def scenario(member):
         puts = await member.start_puts(MAX_RUNNING // 2)
         await asyncio.sleep(2)
-        queued = asyncio.create_task(member.client.put("k", "v"))
+        queued = asyncio.create_task(member.client.put("k", LARGE))
         await asyncio.sleep(0.1)
         assert not queued.done()
         for put in puts:
             put.cancel()
-        assert (await queued, member.client._queues) == (1, {})
+        assert (await queued, is_idle(member.client)) == (1, True)
 
     run(scenario(Member(1000)))
 
@@ -152,7 +135,7 @@ def test_waiting_calls_and_watches_hold_no_slots(run):
         calls += [anext(client.watch_query("slow")) for _ in range(MAX_RUNNING)]
         tasks = [*map(asyncio.ensure_future, calls)]
         await asyncio.sleep(0.1)
-        await client.put("k", "v")
+        await client.put("k", LARGE)
         assert not any(task.done() for task in tasks)
 
     run(scenario(Member().client))
@@ -165,20 +148,24 @@ def test_canceled_calls_are_not_sent_and_the_others_keep_their_order(run):
             put.cancel()
         await asyncio.gather(*puts[2 * MAX_RUNNING :])
         assert member.paths[MAX_RUNNING:] == [f"/v1/kv/slow{n}" for n in range(2 * MAX_RUNNING, 3 * MAX_RUNNING)]
-        assert member.client._queues == {}
+        assert is_idle(member.client)
 
     run(scenario(Member()))
 
 
-async def test_a_call_that_is_canceled_as_it_gets_a_slot_passes_the_slot_on(monkeypatch):
-    monkeypatch.setattr("oarlock.client.aio_queue.MAX_RUNNING", 1)
-    queue = CallQueue(TIMEOUT)
-    async with queue.slot():
-        waiting = asyncio.create_task(queue.slot().__aenter__())
-        await asyncio.sleep(0)
-    waiting.cancel()
-    await asyncio.wait([waiting])
-    assert queue.running == 0
+@pytest.mark.parametrize("iterations", range(5))
+def test_a_call_that_is_canceled_as_it_gets_a_slot_passes_the_slot_on(run, monkeypatch, iterations):
+    async def scenario(client):
+        first, second, third = (asyncio.create_task(client.do(name)) for name in ("slow", "slow", "quick"))
+        await asyncio.sleep(0.1)
+        first.cancel()
+        for _ in range(iterations):
+            await asyncio.sleep(0)
+        second.cancel()
+        assert (await third, is_idle(client)) == (1, True)
+
+    monkeypatch.setattr("oarlock.client.lanes.MAX_RUNNING", 1)
+    run(scenario(Member(1000).client))
 
 
 def test_closing_the_client_fails_its_queued_calls_unsent(run):
