@@ -210,7 +210,7 @@ class AsyncClient:
         ttl: float | None = None,
         fence: FenceSource | None = None,
     ) -> int:
-        """Writes any number of keys in order, and returns the revision of the last write, or 0 if there is none.
+        """Writes any number of keys, and returns the highest revision of these writes, or 0 if there are none.
 
         The writes are not atomic, and each has its own revision. `lease`, `ttl` and `fence` apply to each write, as in
         `put`. The client's timeout applies to each batch of up to 1,000 keys.

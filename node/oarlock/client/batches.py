@@ -71,6 +71,10 @@ class _Request(NamedTuple):
     write: WriteIdentity | None
     cluster: str
 
+    def can_be_replaced(self) -> bool:
+        """Returns False if a proxy may have repeated the request, and hidden the first attempt (`retries.py`)."""
+        return self.write is None or not self.write.may_have_hidden_attempt
+
 
 class Batch:
     """Calls that share one timeout, which starts now. Perform `send` for as long as `has_callers` is true."""
@@ -143,7 +147,7 @@ class Batch:
         response = yield from self._post(request.body, request.write, request.cluster)
         may_be_applied = request.write is not None and is_undecided(response)
         if response.is_success:
-            self._distribute(request.calls, response, may_be_applied=may_be_applied)
+            self._distribute(request, response, may_be_applied=may_be_applied)
         elif may_be_applied:
             raise _unconfirmed(error_of(response))
         elif response.status_code == 401:
@@ -152,10 +156,10 @@ class Batch:
             self._support.max_bytes = min(self._support.max_bytes, len(request.body) // 2)
         elif response.status_code == 413:
             self._send_alone(request.calls)
-        elif (error := error_of(response)).outcome == "not_applied":
+        elif (error := error_of(response)).outcome == "not_applied" and request.can_be_replaced():
             self._rejected()
         else:
-            raise error
+            raise _unconfirmed(error)
 
     def _request_failed(self, error: Error) -> None:
         writes = self._request.calls if self._request is not None and self._is_write else ()
@@ -176,17 +180,17 @@ class Batch:
         self._support.rejected(is_write=self._is_write)
         self._send_alone(self.calls)
 
-    def _distribute(self, calls: Sequence[Call[Any]], response: httpx.Response, *, may_be_applied: bool) -> None:
+    def _distribute(self, request: _Request, response: httpx.Response, *, may_be_applied: bool) -> None:
         try:
             body = _decode(response.content)
         except msgspec.DecodeError:
             raise foreign_response(response) from None
-        if len(body.results) != len(calls):
+        if len(body.results) != len(request.calls):
             raise foreign_response(response)
         pause_seconds = min(max(2 * self._pause_seconds, FIRST_PAUSE_SECONDS), LAST_PAUSE_SECONDS)
-        can_retry = self._seconds_left() > pause_seconds + self._shortest_seconds
+        can_retry = request.can_be_replaced() and self._seconds_left() > pause_seconds + self._shortest_seconds
         origin, self._pause_seconds = Origin(body.revision, response.headers.get(CLUSTER_HEADER, "")), 0.0
-        for call, result in zip(calls, body.results, strict=True):
+        for call, result in zip(request.calls, body.results, strict=True):
             if call.waiter.done():
                 continue
             if result is None or not (result.error or result.omitted):
@@ -196,16 +200,14 @@ class Batch:
                     self._send_alone([call])
             elif not self._is_write:
                 self._read_failed(call, error_in(result.error, result.error["status"]))
-            elif not is_temporary(error := error_in(result.error, result.error["status"])):
-                call.waiter.set_exception(
-                    _unconfirmed(error) if may_be_applied and error.status in BEFORE_THE_LOG else error
-                )
-            elif may_be_applied or error.outcome == "unknown":
-                call.waiter.set_exception(_unconfirmed(error))
-            elif can_retry:
-                self._pause_seconds = pause_seconds
             else:
-                call.waiter.set_exception(error)
+                error = error_in(result.error, result.error["status"])
+                if may_be_applied and (error.status in BEFORE_THE_LOG or is_temporary(error)):
+                    call.waiter.set_exception(_unconfirmed(error))
+                elif can_retry and is_temporary(error) and error.outcome == "not_applied":
+                    self._pause_seconds = pause_seconds
+                else:
+                    call.waiter.set_exception(error)
 
     def _read_failed(self, call: Call[Any], error: Error) -> None:
         """A request of its own can try the other members, and can wait for a future revision."""
@@ -223,12 +225,20 @@ class Batch:
     def _fail(self, calls: Sequence[Call[Any]], error: Exception) -> None:
         for call in calls:
             if not call.waiter.done():
-                call.waiter.set_exception(copy.copy(error))
+                call.waiter.set_exception(_copy(error))
 
 
 def _rejects_batches(error: Error) -> bool:
     """Returns True for the errors after which smaller or single requests are better than a retry."""
     return error.code == "version_not_in_force" or error.status == 413
+
+
+def _copy(error: Exception) -> Exception:
+    """Gives each caller its own exception, because raising an exception changes it."""
+    try:
+        return copy.copy(error).with_traceback(None if isinstance(error, Error) else error.__traceback__)
+    except TypeError:  # The class of an unexpected exception may not support copying.
+        return error
 
 
 def _unconfirmed(error: Error) -> Error:

@@ -143,6 +143,13 @@ def test_only_a_write_with_a_temporary_error_is_sent_again_until_its_deadline(ru
     run(scenario(SimulatedStore()))
 
 
+def test_a_write_is_not_sent_again_after_a_response_so_late_that_a_proxy_may_have_repeated_it(run):
+    store = SimulatedStore(1.1)
+    store.reject = lambda key: failed(429, "too_many_leases")
+    assert [error.code for error in run(puts(store, 2))] == ["too_many_leases"] * 2
+    assert store.requests == [EMPTY_BATCH, (PATH, 2)]
+
+
 def test_a_proxy_that_limits_the_size_costs_only_the_first_batch_a_rejection(run):
     async def scenario(store):
         store.max_bytes = 2000
