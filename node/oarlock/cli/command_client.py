@@ -22,14 +22,17 @@ from contextlib import contextmanager
 from typing import Any
 
 import httpx
+import msgspec
 
 from oarlock.base.http_clients import HttpClient
 from oarlock.client import diagnostics
+from oarlock.client.calls import JSON
 from oarlock.client.cluster_identity import CLUSTER_HEADER, Clusters, only_in
 from oarlock.client.diagnostics import CONNECT_SECONDS, GATEWAY
 from oarlock.client.endpoints import Endpoints
 from oarlock.client.http_requests import HEADERS
-from oarlock.client.retries import MAX_KEYS, PROMPT_SECONDS, KeyClock, is_undecided
+from oarlock.client.responses import check_response
+from oarlock.client.retries import MAX_KEYS, PROMPT_SECONDS, KeyClock, WriteIdentity, is_undecided
 from oarlock.client.sync import Client
 from oarlock.errors import CallError, WrongEndpoint
 
@@ -85,6 +88,14 @@ class CommandClient(Client):
 
     def transact(self, body: bytes) -> dict[str, Any]:
         return self.run(self._calls.transact(body))
+
+    def write_batch(self, writes: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        """Returns the result of each write. Bytes are sent as base64."""
+        steps = self._calls.send(
+            "POST", "/v1/batch", msgspec.json.encode({"writes": writes}), JSON, write=WriteIdentity()
+        )
+        results: list[dict[str, Any]] = msgspec.json.decode(check_response(self.run(steps)).content)["results"]
+        return results
 
     def grant_lease(self, ttl: float) -> str:
         return self.run(self._calls.grant(ttl))

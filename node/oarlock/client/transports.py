@@ -3,6 +3,7 @@
 * A request that may have failed because of outdated credentials makes the client read its files again. The caller
   decides about a retry, because only the caller knows whether the request may be repeated.
 * A failed certificate verification sends nothing, so the transport itself then tries the endpoint's other route.
+* The credentials can change until a request is sent, so only the transport knows the caller of a write.
 * A connection serves only the route that opened it, and is closed once the credentials have changed.
 """
 
@@ -15,10 +16,12 @@ import httpx
 
 from oarlock.base.credentials_directory import HOW_TO_SUPPLY
 from oarlock.client.credentials import Credentials, Route
+from oarlock.client.plaintext import AsyncPlaintextTransport, PlaintextTransport
 from oarlock.client.responses import ADVICE, verification_error
+from oarlock.client.retries import WRITE
 from oarlock.tls import REMEDIES
 
-H = TypeVar("H", httpx.HTTPTransport, httpx.AsyncHTTPTransport)
+H = TypeVar("H", PlaintextTransport, AsyncPlaintextTransport)
 
 
 class _Routing(Generic[H]):
@@ -40,12 +43,15 @@ class _Routing(Generic[H]):
         return list(transports.values())
 
     def _prepare(self, request: httpx.Request, route: Route) -> H:
+        if (write := request.extensions.get(WRITE)) is not None:
+            write.send_as(route.caller)
         if route.authorization:
             request.headers["authorization"] = route.authorization
         else:
             request.headers.pop("authorization", None)
         if (transport := self._transports.get(route.context)) is None:
-            transport = self._transports.setdefault(route.context, self._kind(verify=route.context, trust_env=False))
+            created = self._kind(route.context, self._credentials.plaintext_addresses)
+            transport = self._transports.setdefault(route.context, created)
         return transport
 
     def _responded(self, response: httpx.Response, route: Route, routes: list[Route]) -> httpx.Response:
@@ -80,9 +86,9 @@ class _Routing(Generic[H]):
         return error
 
 
-class Transport(_Routing[httpx.HTTPTransport], httpx.BaseTransport):
+class Transport(_Routing[PlaintextTransport], httpx.BaseTransport):
     def __init__(self, credentials: Credentials) -> None:
-        super().__init__(credentials, httpx.HTTPTransport)
+        super().__init__(credentials, PlaintextTransport)
 
     def handle_request(self, request: httpx.Request) -> httpx.Response:
         for outdated in self._take_outdated():
@@ -102,9 +108,9 @@ class Transport(_Routing[httpx.HTTPTransport], httpx.BaseTransport):
             transport.close()
 
 
-class AsyncTransport(_Routing[httpx.AsyncHTTPTransport], httpx.AsyncBaseTransport):
+class AsyncTransport(_Routing[AsyncPlaintextTransport], httpx.AsyncBaseTransport):
     def __init__(self, credentials: Credentials) -> None:
-        super().__init__(credentials, httpx.AsyncHTTPTransport)
+        super().__init__(credentials, AsyncPlaintextTransport)
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
         for outdated in self._take_outdated():
