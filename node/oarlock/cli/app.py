@@ -25,12 +25,6 @@ SECTIONS = {
         "list": ("kv.keys", "list_keys", "List keys and their values by prefix."),
         "watch": ("kv.coordination", "watch", "Watch a key or a prefix, and print each change until interrupted."),
         "txn": ("kv.coordination", "txn", "Run a transaction and print the response as JSON."),
-        "export": (
-            "transfer.export_keys",
-            "export_keys",
-            "Write the keys with a prefix as JSON lines, for `oarlock import`.",
-        ),
-        "import": ("transfer.import_keys", "import_keys", "Write the keys from `oarlock export` into the cluster."),
     },
     "Coordinate programs": {
         "lock": ("lock.command", "lock", "Run a command while holding a lock, and exit with the command's status."),
@@ -45,6 +39,12 @@ SECTIONS = {
         "history": ("kv.history", "history", "Show who changed a key or the keys with a prefix, and when."),
         "diff": ("undo.command", "diff", "Show which keys differ from an earlier state."),
         "undo": ("undo.command", "undo", "Return keys to an earlier state while the cluster runs."),
+        "export": (
+            "transfer.export_keys",
+            "export_keys",
+            "Write the keys with a prefix as JSON lines, for `oarlock import`.",
+        ),
+        "import": ("transfer.import_keys", "import_keys", "Write the keys from `oarlock export` into the cluster."),
         "snapshot": ("backup.snapshot", "app", "Save, inspect and export backups."),
         "archive": ("backup.archive", "app", "Back up continuously, and restore to any time or revision."),
     },

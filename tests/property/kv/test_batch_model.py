@@ -9,8 +9,8 @@ from typing import Any
 
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from tests.property.kv.model_comparison import check
 from tests.property.kv.support import LEASES, fenced, keys, plain
-from tests.property.kv.test_coordination_model import check
 from tests.support.models.kv_model import Model
 from tests.support.state_machine_driver import Driver, TickingClock
 

@@ -336,11 +336,10 @@ async def test_enabled_authentication_is_enforced_immediately_after_a_restart(tm
 
 
 async def test_a_retry_with_a_rotated_token_is_applied_once(tmp_path: Path) -> None:
-    """This is why all tokens share their idempotency keys (safety rule 30, idempotency records)."""
     async with running_member(tmp_path) as member:
         (await member.peer.post("/admin/access", json={"enabled": True})).raise_for_status()
         leases = set()
-        for name in ("old", "new"):
+        for name in ("web", "web__2"):
             token = (await member.peer.post("/admin/tokens", json={"name": name, "write": ["a/"]})).json()["token"]
             headers = {"authorization": f"Bearer {token}", "idempotency-key": "start-1"}
             response = await member.client.post("/v1/leases", json={"ttl_seconds": 60}, headers=headers)

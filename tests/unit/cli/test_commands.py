@@ -23,6 +23,8 @@ from oarlock.cli.serve.options import ListenAddress
 from oarlock.tls import Mode
 
 WANTED = {
+    "export",
+    "import",
     "serve",
     "dev",
     "machine check",

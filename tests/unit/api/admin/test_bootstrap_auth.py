@@ -6,13 +6,11 @@ import asyncio
 import gzip
 import hashlib
 import json
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import httpx
 import pytest
-from tests.support import in_process_member
 from tests.support.in_process_member import RunningMember, running_member, until
 from tests.unit.api.support import code, status
 from tests.unit.machine.support import OLD
@@ -50,11 +48,6 @@ async def anonymous_statuses(member: RunningMember) -> set[int]:
 async def administrator(member: RunningMember) -> dict[str, str]:
     response = await member.peer.post("/admin/access", json={"enabled": True})
     return {"authorization": f"Bearer {response.json()['token']}"}
-
-
-def hold_version(monkeypatch: pytest.MonkeyPatch) -> None:
-    settings = in_process_member.settings
-    monkeypatch.setattr(in_process_member, "settings", lambda path: replace(settings(path), hold_cluster_version=True))
 
 
 def identity_format(directory: Path) -> int:
@@ -117,10 +110,9 @@ async def test_status_shows_the_choice_and_a_retry_cannot_change_it(
 
 @pytest.mark.parametrize("authentication", [True, False])
 async def test_held_cluster_starts_at_the_previous_version_with_the_same_choice(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, authentication: bool
+    tmp_path: Path, authentication: bool
 ) -> None:
-    hold_version(monkeypatch)
-    async with running_member(tmp_path, bootstrap=False) as member:
+    async with running_member(tmp_path, bootstrap=False, holds_version=True) as member:
         await bootstrap(member, authentication)
         assert await settled(member) == (authentication, not authentication)
         assert member.node.status().cluster_version == OLDEST_SERVED_VERSION
@@ -141,12 +133,8 @@ async def test_restore_never_disables_the_authentication_of_its_backup(
 
 
 @pytest.mark.parametrize("is_held", [False, True])
-async def test_disabling_records_the_opt_out_only_from_cluster_version_6(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_held: bool
-) -> None:
-    if is_held:
-        hold_version(monkeypatch)
-    async with running_member(tmp_path) as member:
+async def test_disabling_records_the_opt_out_only_from_cluster_version_6(tmp_path: Path, is_held: bool) -> None:
+    async with running_member(tmp_path, holds_version=is_held) as member:
         assert await settled(member) == (False, False)
         for _ in range(2):
             assert (await member.peer.post("/admin/access", json={"enabled": False})).status_code == 200

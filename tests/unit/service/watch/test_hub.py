@@ -116,9 +116,9 @@ async def test_large_revision_is_delivered_complete_in_several_writes(
 
 
 async def test_delivery_to_many_watchers_is_spread_over_loop_iterations(
-    member: RunningMember, monkeypatch: pytest.MonkeyPatch
+    monkeypatch: pytest.MonkeyPatch, member: RunningMember
 ) -> None:
-    """Each hears each revision once, whoever was told of it first."""
+    """Each hears each revision once, whoever was told of it first. The patch must outlast the member's timers."""
     use_short_steps(member.node)
     monkeypatch.setattr(watch_hub, "WHEEL_SLOTS", 1)
     hub = WatchHub(member.node)
