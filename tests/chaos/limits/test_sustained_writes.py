@@ -59,9 +59,8 @@ async def test_ten_minutes_at_full_speed_reject_no_write(write, clients, tasks_e
             for delay_seconds in range(0, SECONDS - RETRY_SECONDS, 60):
                 tasks.create_task(increment_and_retry_late(cluster, delay_seconds))
         writes, records = next(numbers), await cluster.metric("oarlock_idempotency_records")
-        print(
-            f"{writes // SECONDS:,} writes per second, {records:,.0f} records, {max(cluster.peak_bytes.values()) >> 20} MiB"
-        )
+        peak_mib = max(cluster.peak_bytes.values()) >> 20
+        print(f"{writes // SECONDS:,} writes per second, {records:,.0f} idempotency records, {peak_mib} MiB")
         assert (await client.get("counter/0")).value == b"1"
         assert (await cluster.status(cluster.member.name))["revision"] == writes + (SECONDS - RETRY_SECONDS) // 60
         await cluster.check_term()

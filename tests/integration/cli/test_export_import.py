@@ -170,6 +170,7 @@ def test_a_file_as_people_save_it_gives_the_same_keys(target, data):
         (GOOD.replace(b', "value": "2"', b""), "line 3 of FILE is invalid: it needs exactly one of"),
         (GOOD.replace(b'"2"', b'"\xff"'), "line 3 of FILE is invalid"),
         (GOOD.replace(b'"count": 2', b'"count": 3'), "line 4 of FILE is invalid: it counts 3 keys"),
+        (GOOD.replace(b'"count": 2', b'"count": 2,'), "line 4 of FILE is invalid: JSON is malformed: trailing comma"),
         (GOOD + GOOD, "line 5 of FILE is invalid: it follows the end"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",

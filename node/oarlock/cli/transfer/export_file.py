@@ -91,7 +91,7 @@ class ExportReader:
                 if (trailer := _trailer(line)) is not None:
                     return self._check_end(trailer, count)
                 if line.endswith(b"\n"):
-                    raise self._malformed(str(error)) from None
+                    raise self._malformed(_syntax_error(line) or str(error)) from None
                 break
             if not line.endswith(b"\n"):
                 break
@@ -137,6 +137,15 @@ def header_of(prefix: bytes, cluster: str, revision: int) -> Header:
         return Header(oarlock_export=1, prefix=prefix.decode(), cluster=cluster, revision=revision)
     except UnicodeDecodeError:
         return Header(oarlock_export=1, prefix_b64=prefix, cluster=cluster, revision=revision)
+
+
+def _syntax_error(line: bytes) -> str:
+    """A typed decoder stops at the first unexpected field, which can hide that the line is not JSON at all."""
+    try:
+        msgspec.json.decode(line, type=msgspec.Raw)
+    except ValueError as error:
+        return str(error)
+    return ""
 
 
 def _trailer(line: bytes) -> Trailer | None:

@@ -94,11 +94,14 @@ def import_keys(
             run.import_all(ExportReader(stream, name))
         except (CallError, Error) as error:
             raise run.failure(error) from None
+        except KeyboardInterrupt:
+            print_note(f"Interrupted. {run.progress()}")
+            raise
     totals = run.totals
     if totals.different:
         message = (
-            f"{totals.different:,} existing keys have a different value, such as {totals.first_different}; to replace"
-            f" them, add --overwrite. {totals}"
+            f"the cluster has a different value for {totals.different:,} of the keys, such as {totals.first_different};"
+            f" to replace them, add --overwrite. {totals}"
         )
         raise CommandError(message, UNKNOWN if totals.imported else FAILED, reason="precondition_failed")
     counts = {name: getattr(totals, name) for name in ("imported", "identical", "expired", "not_exported")}
@@ -157,10 +160,13 @@ class _Import:
         reason = error.reason if isinstance(error, CallError) else error.code
         if not totals.imported and not is_unknown:
             return CommandError(f"{str(error).rstrip('.')}. Nothing was imported.", reason=reason)
+        return CommandError(f"{str(error).rstrip('.')}. {self.progress()}", UNKNOWN, reason=reason)
+
+    def progress(self) -> str:
         advice = "add --resume" if self._saved else "run the import again"
-        done = f"The import is complete up to line {totals.line:,}, and may include the next {BATCH_KEYS:,} keys"
-        return CommandError(
-            f"{str(error).rstrip('.')}. {totals} {done}; to continue, {advice}.", UNKNOWN, reason=reason
+        return (
+            f"{self.totals} The import is complete up to line {self.totals.line:,}, and may include the next"
+            f" {BATCH_KEYS:,} keys; to continue, {advice}."
         )
 
     def _import(self, batch: Sequence[Entry]) -> None:
@@ -217,7 +223,7 @@ def _batches(reader: ExportReader, after_line: int) -> Iterator[tuple[list[Entry
     batch: list[Entry] = []
     start = end = reader.offset
     last_line = 0
-    for entry in counted("imported keys", reader.entries()):
+    for entry in counted("processed keys", reader.entries()):
         if batch and (len(batch) == BATCH_KEYS or reader.offset - start > BATCH_BYTES):
             yield batch, last_line
             batch = []
