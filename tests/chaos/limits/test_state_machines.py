@@ -424,6 +424,6 @@ async def test_100000_timers_fail_and_are_retried() -> None:
         assert (await run(http, "repair")).status == 200
         async with cluster.phase("100,000 failed timers are retried"):
             for _ in range(100):
-                assert (await http.request("POST /v1/timers/failed/retry?all")).status == 200
+                assert (await http.request("POST /v1/timers/failed/retry?all=true")).status == 200
             await cluster.until("oarlock_machine_timers", 0, seconds=400)
         await cluster.until("oarlock_machine_failed_timers", 0)

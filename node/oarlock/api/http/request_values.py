@@ -73,6 +73,14 @@ def flag(parameters: Mapping[str, bytes], name: str) -> bool:
     raise bad_request(f"the query parameter {name!r} must be true or false")
 
 
+def explicit_flag(parameters: Mapping[str, bytes], name: str) -> bool:
+    """Parses a boolean parameter that confirms a destructive request. Rejects an empty value, because an unset variable
+    in a script produces one."""
+    if parameters.get(name) == b"":
+        raise bad_request(f"the query parameter {name!r} is empty; to confirm the request, send {name}=true")
+    return flag(parameters, name)
+
+
 def number(parameters: Mapping[str, bytes], name: str, low: int, high: int) -> int | None:
     value = parameters.get(name)
     if value is None:

@@ -21,6 +21,7 @@ from oarlock.api.http.request_values import (
     MAX_REVISION,
     NO_PARAMETERS,
     etag_matches,
+    explicit_flag,
     flag,
     freshness_of,
     key_of,
@@ -160,7 +161,7 @@ class KeyRoutes:
     async def delete_prefix(self, request: Request) -> Response:
         parameters = request.query
         prefix = checked_prefix(parameters.get("prefix", b""), self._limits)
-        if not prefix and not flag(parameters, "all"):
+        if not prefix and not explicit_flag(parameters, "all"):
             raise bad_request("this request would delete every key; specify a prefix, or add all=true", "empty_key")
         result = await self._keys.delete_prefix(request.headers.write_context(), prefix)
         return json_response(DeleteResponse(result.deleted, result.revision), result.revision)

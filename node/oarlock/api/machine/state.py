@@ -12,7 +12,7 @@ from msgspec import UNSET, Struct, UnsetType
 from oarlock.api.http.errors import bad_request
 from oarlock.api.http.fast_path import Response
 from oarlock.api.http.json_values import OptionalText
-from oarlock.api.http.request_values import decode_base64, flag, number
+from oarlock.api.http.request_values import decode_base64, explicit_flag, number
 from oarlock.api.http.responses import json_response
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import IDEMPOTENCY, LIMIT, page_limit
@@ -156,7 +156,7 @@ class StateRoutes:
     async def _run_timer_command(self, call: Call, request: Request) -> Response:
         query = request.query
         timer_id, cursor = number(query, "id", 1, MAX_ID), number(query, "cursor", 1, MAX_ID)
-        if flag(query, "all") == (timer_id is not None):
+        if explicit_flag(query, "all") == (timer_id is not None):
             raise bad_request("select the failed timers with either id=ID or all=true")
         if timer_id and cursor:
             raise bad_request("cursor and id cannot be used together")

@@ -139,15 +139,17 @@ async def test_resolving_failed_timers_needs_a_selection_and_an_administrator(
     member: RunningMember, action: str
 ) -> None:
     path = f"/v1/timers/failed/{action}"
-    for query in ("", "id=", "id=0", "id=x", f"id={1 << 63}", "all=false", "all&id=1", "id=1&cursor=2", "all&key=k"):
+    invalid_ids = ("id=", "id=0", "id=x", f"id={1 << 63}", "id=1&cursor=2")
+    for query in ("", *invalid_ids, "all", "all=", "all=false", "all=true&id=1", "all=true&key=k"):
         assert (await member.client.post(f"{path}?{query}")).status_code == 400, query
     assert (await member.client.post(f"{path}?id={(1 << 63) - 1}")).json()["code"] == "no_such_timer"
     assert (await member.client.post(f"/v1/commands/!{action}-timers")).status_code == 404
-    assert (await member.client.post(f"{path}?all", headers={"origin": "http://other.example"})).status_code == 403
+    foreign = await member.client.post(f"{path}?all=true", headers={"origin": "http://other.example"})
+    assert foreign.status_code == 403
     admin = (await member.peer.post("/admin/access", json={"enabled": True})).json()["token"]
     user = (await member.peer.post("/admin/tokens", json={"name": "u", "call": ["*"]})).json()["token"]
     for token, status in ((admin, 200), (user, 403)):
-        response = await member.client.post(f"{path}?all", headers={"authorization": f"Bearer {token}"})
+        response = await member.client.post(f"{path}?all=true", headers={"authorization": f"Bearer {token}"})
         assert response.status_code == status
 
 
