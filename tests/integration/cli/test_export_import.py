@@ -115,7 +115,7 @@ def test_a_key_that_is_written_again_during_an_export_keeps_a_ttl(source, tmp_pa
     _, deleted, permanent, renewed, _ = map(json.loads, file.read_text().splitlines())
     assert (deleted["skipped"], permanent, renewed["value"]) == (
         "expired",
-        {"key": "late/permanent", "value": "old"},
+        {"key": "late/permanent", "skipped": "lease"},
         "old",
     )
     assert datetime.fromisoformat(renewed["expires_at"]) > datetime.now(UTC) + timedelta(seconds=900)

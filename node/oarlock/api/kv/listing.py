@@ -27,8 +27,7 @@ from oarlock.kv.key_ranges import end_of_prefix
 from oarlock.kv.reads.query import MAX_PAGE_KEYS
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.sharing.usage import RequestUsage
-from oarlock.service.context import RequestContext
-from oarlock.service.kv.remaining_ttls import lifetimes
+from oarlock.service.kv.remaining_ttls import remaining_ttls_ms
 from oarlock.service.reads.selections import RangeQuery, Selection
 from oarlock.service.store import Store
 
@@ -36,8 +35,8 @@ _STREAMED: Final = ((b"content-type", NDJSON), NO_STORE, UNBUFFERED)
 
 
 class ListedKey(KeyResponse, kw_only=True):
-    """A key in a list. With `remaining_ttl`, a key that had a lease is described as it is now: `remaining_seconds` is
-    set if the key has its own TTL, and is 0 if the key no longer exists."""
+    """A key in a list. With `remaining_ttl`, a key with a lease has `remaining_seconds` if it now has its own TTL. That
+    time is 0 if the key no longer exists."""
 
     remaining_seconds: float | UnsetType = UNSET
 
@@ -106,15 +105,10 @@ class ListRoutes:
             return await _respond_head(send, [*common, JSON, NO_STORE])
         items = [item_json(ListedKey, item, with_value=not query.keys_only) for item in page.items]
         if with_ttls:
-            await self._add_lifetimes(headers.context, page.items, items)
+            leased = {item.key: body for item, body in zip(page.items, items, strict=True) if item.lease}
+            for key, remaining_ms in (await remaining_ttls_ms(app.consensus, headers.context, list(leased))).items():
+                leased[key].remaining_seconds = remaining_ms / 1000
         return await _respond_json(send, common, ListResponse(items, page.revision, page.more, link), reader.usage)
-
-    async def _add_lifetimes(self, context: RequestContext, items: Sequence[KeyValue], bodies: list[ListedKey]) -> None:
-        leased = {item.key: body for item, body in zip(items, bodies, strict=True) if item.lease}
-        found = await lifetimes(self._app.consensus, context, list(leased))
-        for body, (lease, remaining_ms) in zip(leased.values(), found, strict=True):
-            body.lease = f"{lease:x}" if lease else UNSET
-            body.remaining_seconds = UNSET if remaining_ms is None else remaining_ms / 1000
 
 
 async def _stream_items(

@@ -20,54 +20,51 @@ from oarlock.service.long_operations import share_loop
 STEP_KEYS: Final = 128
 
 
-class Lifetime(NamedTuple):
-    """A key's present lease. `remaining_ms` is None unless the key has its own TTL, and 0 if the key is gone."""
-
+class _OwnLease(NamedTuple):
     lease: int
-    remaining_ms: int | None
+    ttl_ms: int
 
 
-async def lifetimes(consensus: Consensus, context: RequestContext, keys: Sequence[bytes]) -> list[Lifetime]:
-    """Returns the present lifetime of each key. The caller must have checked the permission to read the keys."""
-    found: list[Lifetime] = []
+async def remaining_ttls_ms(consensus: Consensus, context: RequestContext, keys: Sequence[bytes]) -> dict[bytes, int]:
+    """Returns the time left for each key that now has its own TTL, and 0 for each key that no longer exists.
+
+    The caller must have checked the permission to read the keys.
+    """
+    found: dict[bytes, int] = {}
     for start in range(0, len(keys), STEP_KEYS):
         await share_loop(consensus.node.scheduler, context.usage)
-        found += await _lifetimes(consensus, keys[start : start + STEP_KEYS])
+        found |= await _ask_leader(consensus, keys[start : start + STEP_KEYS])
     return found
 
 
-async def _lifetimes(consensus: Consensus, keys: Sequence[bytes]) -> list[Lifetime]:
+async def _ask_leader(consensus: Consensus, keys: Sequence[bytes]) -> dict[bytes, int]:
     node = consensus.node
-    found = await node.cold_reads.run(_stored_lifetimes, node.environment.reader, keys)
-    timed = [position for position, lifetime in enumerate(found) if lifetime.remaining_ms]
-    requests = (node.ask_leader(encode_lease_request(TimeLeft(found[position].lease))) for position in timed)
-    results = await consensus.deadlines.wait(asyncio.gather(*requests, return_exceptions=True))
-    ended: list[int] = []
-    for position, result in zip(timed, results, strict=True):
+    own = await node.cold_reads.run(_own_leases, node.environment.reader, keys)
+    found = {key: 0 for key, one in own.items() if one is None}
+    asked = {key: node.ask_leader(encode_lease_request(TimeLeft(one.lease))) for key, one in own.items() if one}
+    results = await consensus.deadlines.wait(asyncio.gather(*asked.values(), return_exceptions=True))
+    for key, result in zip(asked, results, strict=True):
         if isinstance(result, BaseException):
             raise result
-        if result.status == Status.LEASE_NOT_FOUND:
-            ended.append(position)
-        else:
-            found[position] = found[position]._replace(remaining_ms=numbers_of(check_ok(result).body)[1])
-    if ended:  # Each of these keys is gone, or has just been written again and has its full TTL.
-        await consensus.read_barrier()
-        again = await node.cold_reads.run(_stored_lifetimes, node.environment.reader, [keys[one] for one in ended])
-        for position, lifetime in zip(ended, again, strict=True):
-            found[position] = lifetime
+        if result.status != Status.LEASE_NOT_FOUND:
+            found[key] = numbers_of(check_ok(result).body)[1]
+    if ended := [key for key in asked if key not in found]:
+        await consensus.read_barrier()  # Each of these keys is gone, or has just been written and has its full TTL.
+        own = await node.cold_reads.run(_own_leases, node.environment.reader, ended)
+        found |= {key: one.ttl_ms if one else 0 for key, one in own.items()}
     return found
 
 
-def _stored_lifetimes(trees: Trees, keys: Sequence[bytes]) -> list[Lifetime]:
-    """Returns the full TTL in place of the remaining time."""
-    found = []
+def _own_leases(trees: Trees, keys: Sequence[bytes]) -> dict[bytes, _OwnLease | None]:
+    """Maps each key that has its own TTL to its lease, and each missing key to None. The other keys are omitted."""
+    found: dict[bytes, _OwnLease | None] = {}
     with VERSIONS.cursor(trees) as cursor:
         for key in keys:
             tree_key, meta = VERSIONS.find(trees, cursor, escape(key))
             if not tree_key.startswith(escape(key)) or meta[0] & TOMBSTONE:
-                found.append(Lifetime(0, 0))
-                continue
-            record = get_lease(trees, lease) if (lease := lease_of(meta)) else None
-            is_own = record is not None and record.single_key and not token_of(trees, lease, key)
-            found.append(Lifetime(lease, record.ttl_ms if record and is_own else None))
+                found[key] = None
+            elif (lease := lease_of(meta)) and not token_of(trees, lease, key):
+                record = get_lease(trees, lease)
+                if record is not None and record.single_key:
+                    found[key] = _OwnLease(lease, record.ttl_ms)
     return found
