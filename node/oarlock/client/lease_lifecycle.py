@@ -273,7 +273,7 @@ class LockLifecycle(LeaseLifecycle):
                 self.lease, self.token, self._acquiring = "", 0, WriteIdentity(outlives_key=True)
             if isinstance(error, Held):
                 error.message = f"{self._name!r} is held by {error.owner!r}; allow a longer wait, or try again later"
-                error.args = (error.message,)
+                error.args, error.retryable = (error.message,), True  # The next call has a new idempotency key.
             if not start_again:
                 raise error
         raise Error("the lock request was abandoned because the program is exiting", code="abandoned")

@@ -73,7 +73,7 @@ CLIENT_ERRORS: Final = (
     ErrorCode(
         409,
         "place_lost",
-        "The client's entry in the wait queue of a lock or an election has expired. The outcome is `unknown`.",
+        "The client's queue entry, or the grant that a repeated request refers to, is gone. The outcome is `unknown`.",
     ),
     ErrorCode(
         409,

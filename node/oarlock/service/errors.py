@@ -104,11 +104,18 @@ class IdempotencyKeyExpired(ServiceError):
 
 
 class LockHeld(ServiceError):
-    """Another client held the lock. `holder` is None if that client has released the lock since the attempt failed."""
+    """Another client held the lock. `holder` is None if that client has released the lock since the attempt failed.
 
-    def __init__(self, holder: Contender | None) -> None:
+    `is_stored` means that every repeat with the request's idempotency key gets this result.
+    """
+
+    def __init__(self, holder: Contender | None, *, has_key: bool = False, is_stored: bool = False) -> None:
         message = "another client holds the lock; set wait_seconds to wait for it, or retry later"
-        super().__init__("held", message, retryable=True)
+        if is_outdated := is_stored and holder is None:
+            message = "this is the stored result for this Idempotency-Key, and the lock has been released since then"
+        if has_key:
+            message += "; a new attempt needs a new Idempotency-Key"
+        super().__init__("held", message, retryable=not is_outdated)
         self.holder = holder
 
 

@@ -158,10 +158,12 @@ class Locks:
                 if isinstance(error, RequestError) and not isinstance(error, ServiceError):
                     # The command that created the queue entry has been applied.
                     raise error.with_unknown_outcome() from None
+                if first and isinstance(error, ServiceError) and error.code == "place_lost":
+                    raise _grant_lost_error() from None
                 raise
         if held_at is _NotAcquired.TIMED_OUT:
             context.took_effect = False
-            raise LockHeld(self.holder(request.name))
+            raise LockHeld(self.holder(request.name), has_key=bool(context.idempotency_key))
         if held_at is _NotAcquired.STILL_QUEUED:
             return LockResult(False, entry.token, entry.lease, entry_revision)
         return LockResult(True, entry.token, entry.lease, held_at)
@@ -183,7 +185,8 @@ class Locks:
         result = await self._consensus.propose(context, command, grows=True, identity=identity)
         if result.status == Status.HELD:
             await self._consensus.wait_for_revision(result.revision)
-            raise LockHeld(self.holder(request.name))
+            has_key = bool(context.idempotency_key)
+            raise LockHeld(self.holder(request.name), has_key=has_key, is_stored=has_key)
         if result.status not in (Status.CREATED, Status.OK):
             raise error_for(result)
         return QueueEntry(*numbers_of(result.body)), result.revision, result.status == Status.CREATED
@@ -401,6 +404,14 @@ def _keepalive_request(request: LockRequest, lease: int) -> Renew | TimeLeft:
     If the client supplied its own lease, the message only checks that the lease still exists.
     """
     return Renew(lease) if request.ttl_ms else TimeLeft(lease)
+
+
+def _grant_lost_error() -> ServiceError:
+    message = (
+        "the lock was granted for this Idempotency-Key, but has since been released or has expired; a new attempt needs"
+        " a new Idempotency-Key"
+    )
+    return ServiceError("place_lost", message, outcome="unknown")
 
 
 def _entry_lost_error() -> ServiceError:

@@ -435,3 +435,19 @@ async def test_fenced_deletion_beside_its_own_lock_is_applied(http: httpx.AsyncC
     assert (await ok(await http.delete("/v1/kv?prefix=bills/")))["deleted"] == 1, "an unfenced deletion is unchanged"
     for stale in (fence, {"oarlock-fence": f"bills;{1 << 62}"}):
         assert (await ok(await http.delete("/v1/kv?prefix=bills/", headers=stale), 412))["code"] == "stale_fence"
+
+
+async def test_repeated_lock_request_explains_its_stored_result(http: httpx.AsyncClient) -> None:
+    async def acquire(key: str) -> httpx.Response:
+        return await http.post("/v1/locks/stored", json={"ttl_seconds": 60}, headers={"idempotency-key": key})
+
+    granted = await ok(await acquire("winner"), 201)
+    held = await ok(await acquire("loser"), 409)
+    assert (held["retryable"], "needs a new Idempotency-Key" in held["detail"]) == (True, True)
+    await ok(await http.delete("/v1/locks/stored", headers={"if-match": f'"{granted["token"]}"'}), 204)
+    held, lost = await ok(await acquire("loser"), 409), await ok(await acquire("winner"), 409)
+    assert (held["code"], held["retryable"], lost["code"]) == ("held", False, "place_lost")
+    assert "the stored result" in held["detail"]
+    assert "queue" not in lost["detail"]
+    assert all("needs a new Idempotency-Key" in problem["detail"] for problem in (held, lost))
+    await ok(await acquire("new"), 201)
