@@ -67,6 +67,8 @@ def read_body(file: Path | None, description: str, limit: int) -> bytes:
 
     Raises CommandError if the content cannot be read or is larger than `limit` bytes.
     """
+    if file == Path():  # Both an empty argument and "." become this path.
+        raise CommandError(f"the file name is empty or '.': name the file with {description}", reason="file_error")
     source = file or "stdin"
     try:
         if file is None:

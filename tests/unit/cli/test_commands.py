@@ -146,6 +146,8 @@ SERVE = ["serve", "--data-dir", "{tmp}/data", "--cluster-token-file", "{tmp}/tok
         (["put", "a", "b", "--create", "--if-match", "3"], USAGE, "mutually exclusive"),
         (["put", "a", "b", "-e", "nonsense"], USAGE, "is not a valid member URL"),
         (["put", "a", "--file", "{tmp}/absent"], FAILED, "cannot be read"),
+        (["put", "a", "--file", "", "-e", "http://127.0.0.1:1"], FAILED, "the file name is empty"),
+        (["txn", "", "-e", "http://127.0.0.1:1"], FAILED, "the file name is empty"),
         (["get", ""], USAGE, "the key is empty"),
         ([*LIST[:-1], "{tmp}/absent"], FAILED, "token file"),
         (["get", "a", "-e", "http://127.0.0.1:1"], FAILED, "cannot be reached"),

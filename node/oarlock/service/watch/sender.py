@@ -9,6 +9,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from oarlock.cluster.revision_jump import MARGIN
 from oarlock.kv.metadata import read_metadata
 from oarlock.kv.reads import history
 from oarlock.kv.reads.history import KeyChange
@@ -222,4 +223,7 @@ def read_again_error(watcher: Watcher) -> WatchCompacted:
 
 def compacted_error(trees: Trees, revision: int) -> WatchCompacted:
     """Returns the error for a watcher that cannot continue because the history at `revision` has been compacted."""
-    return WatchCompacted(revision, read_metadata(trees).floor, history.compact_revision(trees))
+    floor, cause = read_metadata(trees).floor, ""
+    if floor >= MARGIN:  # In practice, only a revision jump leads to so high a revision.
+        cause = f"the changes of revision {revision} have been compacted, possibly by a restore or a quorum recovery"
+    return WatchCompacted(revision, floor, history.compact_revision(trees), cause)
