@@ -14,7 +14,7 @@ from typing import Any
 import httpx
 
 from oarlock.base.shared_resource import SharedResource
-from oarlock.client.cluster_identity import Clusters, clusters_in
+from oarlock.client.cluster_identity import Clusters, clusters_in, status_in
 from oarlock.client.retries import SURVEY_SECONDS
 
 Connection = Callable[[], contextlib.AbstractContextManager[httpx.Client]]
@@ -34,7 +34,7 @@ def survey(connection: Connection, urls: Sequence[str], status_path: str) -> Clu
     def ask(url: str) -> None:
         with contextlib.suppress(Exception):  # The command's own request reports what is wrong with an endpoint.
             response = shared.call(lambda http: http.get(url + status_path, timeout=SURVEY_SECONDS))
-            if "cluster_id" in (status := dict(response.json())):
+            if status := status_in(response):
                 found[url] = status
 
     # No timeout applies to a DNS lookup, so the process must be able to exit without these threads.

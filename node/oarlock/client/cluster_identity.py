@@ -16,6 +16,8 @@ from collections.abc import Callable, Mapping
 from typing import Any
 from urllib.parse import quote, unquote
 
+import httpx
+
 from oarlock.errors import Error
 
 log = logging.getLogger("oarlock.client")
@@ -81,6 +83,21 @@ class ClusterIdentity:
                 self._former.add(own)
                 log.warning("The client now uses the cluster %s, which has replaced %s", unquote(cluster), unquote(own))
 
+    def mismatch(self, url: str, found: str, expected: str) -> Error:
+        """Returns the error for a response from the cluster `found`. It is temporary, because a retry may succeed."""
+        if found == self.id:
+            reason = (
+                f"the cluster {unquote(found)} has replaced {unquote(expected)} during this call; later calls use the"
+                " new cluster"
+            )
+            return Error(reason, code="cluster_changed", retryable=True, status=421)
+        remedy = "correct the endpoints, or create a new client if that cluster was replaced"
+        if url in self._own[1]:
+            remedy = "if the cluster was restored, try again, because the client follows once most endpoints agree"
+        own = unquote(self.id or expected)
+        reason = f"{url} belongs to the cluster {unquote(found)}, but this client uses {own}; {remedy}"
+        return Error(reason, code="other_cluster", retryable=True, status=421)
+
     def _has_servedor(self, cluster: str) -> bool:
         now, doubted_at = time.monotonic(), self._doubted_at
         if doubted_at is None:
@@ -96,13 +113,17 @@ def only_in(cluster: str) -> dict[str, str]:
     return {CLUSTER_HEADER: cluster} if cluster else {}
 
 
-def other_cluster(url: str, found: str, expected: str) -> Error:
-    """Returns the error for an endpoint of a different cluster. It is temporary, because others may be correct."""
-    reason = (
-        f"{url} belongs to the cluster {unquote(found)}, but this client uses {unquote(expected)}; correct the"
-        " endpoints, or create a new client if that cluster was replaced"
-    )
-    return Error(reason, code="other_cluster", retryable=True, status=421)
+def status_in(response: httpx.Response) -> dict[str, Any] | None:
+    """Returns the member's status in the response to a survey, or None. Raises ValueError if the body is not JSON.
+
+    A member that rejects the credentials still names its cluster in a header. It counts only if it has a leader,
+    because a quorum recovery may otherwise have left it behind.
+    """
+    if response.status_code in (401, 403):
+        cluster, leader = response.headers.get(CLUSTER_HEADER), response.headers.get("oarlock-leader")
+        return {"cluster_id": unquote(cluster), "leader": leader} if cluster and leader else None
+    status = response.json()
+    return status if isinstance(status, dict) and "cluster_id" in status else None
 
 
 def clusters_in(statuses: Mapping[str, Mapping[str, Any]]) -> Clusters:

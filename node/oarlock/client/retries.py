@@ -31,7 +31,7 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 import httpx
 
-from oarlock.client.cluster_identity import CLUSTER_HEADER, clusters_in, only_in, other_cluster
+from oarlock.client.cluster_identity import CLUSTER_HEADER, clusters_in, only_in, status_in
 from oarlock.client.endpoints import Endpoints
 from oarlock.client.http_requests import build_request
 from oarlock.client.responses import (
@@ -338,6 +338,7 @@ class _Call:
         # Maps the id() of a request to the request, its endpoint, its start time and `Endpoints.urls` at that time.
         self.open: dict[int, tuple[AttemptStep, str, float, list[str]]] = {}
         self.errors: dict[str, Error] = {}  # the latest error of each endpoint, oldest first
+        self._mismatch: tuple[Error, str, str, str] | None = None  # the latest such error, and its arguments
         self._unknown = write is not None and write.may_be_applied
         self._is_outdated = False  # True if an attempt has failed with credentials that have since been replaced
         self._unverified = 0  # the number of consecutive attempts that failed to verify the server's certificate
@@ -439,7 +440,8 @@ class _Call:
             self._write.cluster = self._write.cluster or expected
         if not found or not expected or found == expected:
             return None
-        error = other_cluster(url, found, expected)
+        error = cluster.mismatch(url, found, expected)
+        self._mismatch = error, url, found, expected
         error.outcome = "unknown" if response.is_success else error_of(response).outcome
         return error
 
@@ -480,7 +482,10 @@ class _Call:
     def give_up(self) -> Error:
         """Returns the error to raise. The call forgets it, because a reference cycle would keep the request's body."""
         errors, self.errors = self.errors, {}
-        return self.with_outcome(most_informative(list(errors.values())))
+        error, mismatch, self._mismatch = most_informative(list(errors.values())), self._mismatch, None
+        if mismatch and error is mismatch[0]:  # Another call may have followed a restore since that response.
+            error = self._endpoints.cluster.mismatch(*mismatch[1:])
+        return self.with_outcome(error)
 
     def with_outcome(self, error: Error) -> Error:
         error.outcome = "unknown" if self._write and self._write.may_be_applied else "not_applied"
@@ -499,8 +504,7 @@ def _statuses(urls: list[str], deadline: float) -> Steps[dict[str, dict[str, Any
     statuses = {}
     for request, result in replies:
         with contextlib.suppress(ValueError):  # The call's own request reports what is wrong with an endpoint.
-            status = result.json() if isinstance(result, httpx.Response) else None
-            if isinstance(status, dict) and "cluster_id" in status:
+            if isinstance(result, httpx.Response) and (status := status_in(result)):
                 statuses[request.url.removesuffix(STATUS_PATH)] = status
     return statuses
 

@@ -18,7 +18,7 @@ import httpx
 import msgspec
 
 from oarlock.client.calls import Calls, KeyListing
-from oarlock.client.cluster_identity import CLUSTER_HEADER, other_cluster
+from oarlock.client.cluster_identity import CLUSTER_HEADER
 from oarlock.client.encoding import query_of, to_base64, to_bytes
 from oarlock.client.responses import (
     Change,
@@ -130,7 +130,7 @@ class StreamState(ABC, Generic[T]):
         own, cluster = self._calls.endpoints.cluster, response.headers.get(CLUSTER_HEADER, "")
         own.observe(self._url, cluster, has_served=response.is_success)
         if cluster and own.id not in ("", cluster):
-            raise other_cluster(self._url, cluster, own.id)
+            raise own.mismatch(self._url, cluster, own.id)
         if not is_from_member(check_response(response)):
             raise foreign_response(response)
         self._calls.endpoints.responded(self._url, response.headers)

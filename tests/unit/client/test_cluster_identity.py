@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import itertools
+from contextlib import nullcontext
 
 import httpx
 import pytest
 from tests.unit.client.support import REFUSED, SILENT, URLS
 from tests.unit.client.support import world as world
 
+from oarlock.cli.endpoint_survey import survey
 from oarlock.client import Compacted, Error, Lost
 from oarlock.client.calls import Calls
 from oarlock.client.lease_lifecycle import LockLifecycle
@@ -22,11 +24,12 @@ LEADERLESS = "old without a leader"
 class Members:
     """Each URL has a cluster ID, an iterator of IDs for a load balancer, or an injected failure."""
 
-    def __init__(self, world, *clusters):
+    def __init__(self, world, *clusters, timeout=10):
         self.world, self.clusters, self.served = world, list(clusters), []
         self.urls = URLS[: len(clusters)]
-        self.calls = Calls(lambda: self.urls, 10, surveys=True)
+        self.calls = Calls(lambda: self.urls, timeout, surveys=True)
         self.body, self.status, self.checks = dict(BODY), 200, True
+        self.rejecting = set()  # the clusters that do not accept the client's token
 
     def run(self, steps):
         return self.world.run(steps, self.respond)
@@ -44,7 +47,10 @@ class Members:
         cluster = state.split()[0]
         headers = {"oarlock-member": request.url[7:9], "oarlock-cluster": cluster, "oarlock-revision": "1"}
         headers |= {"etag": '"1"', "oarlock-version": "1"}
-        if request.url.endswith("/v1/status"):
+        if cluster in self.rejecting and request.headers.get("oarlock-cluster", cluster) == cluster:
+            headers["oarlock-leader"] = "" if state == LEADERLESS else "m"
+            status, body = 401, {"code": "unauthenticated", "outcome": "not_applied", "detail": "no"}
+        elif request.url.endswith("/v1/status"):
             recovered_from = "old" if cluster == "recovered" else None
             leader = None if state == LEADERLESS else "m"
             status, body = 200, {"cluster_id": cluster, "leader": leader, "recovered_from": recovered_from}
@@ -204,3 +210,41 @@ def test_a_transaction_does_not_combine_two_clusters(world):
     assert members.run(members.calls.commit(draft, {})) is False
     assert failure_of(lambda: members.run(members.calls.read_into(draft, "b")), Compacted)[0] == "cluster_changed"
     assert members.served == ["old"]
+
+
+@pytest.mark.parametrize("rejecting", ["old", "other"])
+def test_a_cluster_that_rejects_the_token_counts_in_the_survey(world, rejecting):
+    members = Members(world, "old", "other")
+    members.rejecting = {rejecting}
+    assert (failure_of(members.put), members.served) == (("several_clusters", "not_applied"), [])
+
+
+def test_a_member_that_was_left_behind_may_reject_the_token(world):
+    members = Members(world, "recovered", LEADERLESS)
+    members.rejecting = {"old"}
+    assert members.put() == "recovered"
+
+
+def test_the_survey_of_a_command_counts_a_cluster_that_rejects_the_token():
+    def respond(request):
+        return httpx.Response(401, json={}, headers={"oarlock-cluster": request.url.host, "oarlock-leader": "m"})
+
+    with httpx.Client(transport=httpx.MockTransport(respond)) as http:
+        assert survey(lambda: nullcontext(http), URLS[:2], "/v1/status") == {URLS[0]: "m1", URLS[1]: "m2"}
+
+
+def test_calls_that_time_out_during_a_restore_do_not_blame_the_endpoints(world):
+    members = Members(world, "old", timeout=0.01)
+    members.put()
+    members.clusters, members.rejecting = ["new"], {"new"}
+    errors = []
+    for _ in range(3):
+        with pytest.raises(Error) as failure:
+            members.put()
+        errors.append(failure.value)
+        world.now += 2
+    assert [error.code for error in errors] == ["other_cluster", "cluster_changed", "unauthenticated"]
+    assert "if the cluster was restored" in str(errors[0])
+    assert "new has replaced old" in str(errors[1])
+    members.rejecting = set()
+    assert members.put() == "new"

@@ -15,6 +15,7 @@ from tests.support.in_process_member import RunningMember, running_member, until
 from tests.unit.api.support import code, status
 from tests.unit.machine.support import OLD
 
+from oarlock.client.cluster_identity import status_in
 from oarlock.cluster.versions import LATEST_VERSION, OLDEST_SERVED_VERSION
 from oarlock.runtime.driver import Driver
 from oarlock.storage.errors import OutOfSpace
@@ -142,3 +143,20 @@ async def test_disabling_records_the_opt_out_only_from_cluster_version_6(tmp_pat
         assert member.node.auth.switched_at == (0 if is_held else member.node.status().applied_index - 1)
         await administrator(member)
         assert not (await status(member)).auth_opted_out
+
+
+async def test_a_rejected_status_request_still_identifies_the_cluster(tmp_path: Path) -> None:
+    async with running_member(tmp_path / "data", bootstrap=False) as member:
+        await bootstrap(member, True)
+        await settled(member)
+        response = await member.client.get("/v1/status", headers={"authorization": "Bearer of.another-cluster"})
+        expected = {"cluster_id": member.node.cluster_id, "leader": member.node.node_id}
+        assert (response.status_code, status_in(response)) == (401, expected)
+
+
+async def test_a_watch_from_before_a_restore_names_the_restore(tmp_path: Path) -> None:
+    async with running_member(tmp_path / "data", bootstrap=False) as member:
+        await bootstrap(member, False, OPEN_BACKUP)
+        await settled(member)
+        response = await member.client.get("/v1/watch?prefix=&from=1")
+        assert "possibly by a restore" in response.json()["detail"]
