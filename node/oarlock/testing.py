@@ -168,7 +168,7 @@ class LocalMember(Generic[M]):
         call = query_of(self._machine.cls, query)
         bound = call.signature.bind(arguments, named)
         with self.read() as state:
-            result: R = call.run_query(state, bound)
+            result: R = self._machine.run_query(call, state, bound)
         call.signature.value_json(result)  # The HTTP API must be able to return the result.
         return result
 

@@ -251,7 +251,9 @@ class Calls:
         timer = _Timer(self._runner.timeout)
         while True:
             await self.environment(stale=False)
-            outcome = await self._service().evaluate(Group("", call.name), lambda state: call.run_query(state, bound))
+            outcome = await self._service().evaluate(
+                Group("", call.name), lambda state: self._runner.machine.run_query(call, state, bound)
+            )
             if (error := outcome.error) is None:
                 return outcome.value
             awaits_index = type(error) is VersionNotActive and is_temporary(error)

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from typing import Any
 
 from oarlock.cluster.versions import EXECUTES_SINCE, LATEST_VERSION
 from oarlock.machine.interface import ContentSummary, MaintenanceLimits, StateSummary, Trees
 from oarlock.typed import metadata, restore
 from oarlock.typed.apply_session import TypedSession
+from oarlock.typed.calls import Call
 from oarlock.typed.command_context import Context
 from oarlock.typed.definition import Machine
 from oarlock.typed.execution.executor import TypedExecutor
@@ -137,6 +139,18 @@ class TypedMachine:
         for a field, and some stored rows may still rely on the old default.
         """
         return self.view_factory(trees, time_ms, wall_ms)(source or StoredRows(trees))
+
+    def run_query(self, call: Call, view: Machine, arguments: dict[str, Any]) -> Any:
+        """Runs a query on a `view`, in any thread. Raises `TypeError` if the query has changed a class attribute."""
+        guard = self.runtime.guard
+        watches = guard.before(call.name)
+        try:
+            result = call.run_query(view, arguments)
+        finally:
+            error = guard.after(call.name, watches)
+        if error is not None:
+            raise error
+        return result
 
     def view_factory(self, trees: Trees, time_ms: int, wall_ms: int) -> Callable[[RowSource], Machine]:
         """Returns a function that works like `view` in any thread, and reads only from the source that it is given."""

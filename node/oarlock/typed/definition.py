@@ -21,12 +21,12 @@ class Machine:
     Declarations are inherited from all base classes, including mixins. Oarlock creates a new instance for each command
     or read, so a subclass cannot define `__init__` or set attributes. Defining an invalid subclass raises `TypeError`.
 
-    Any other class attribute is a constant. A command or a migration that changes one, or a container, a record or an
-    instance of your own class in it, fails and the change is undone. A change to a global variable, a closure or a
-    helper's default argument may be a cache, so it only logs `state_not_replicated`. Global variables, and attributes
-    with more than 100 elements, are checked in a sample of the calls, but in every call in `LocalMember`. Oarlock does
-    not check queries, generators, a library's objects such as loggers and queues, or the variables of other classes
-    and modules.
+    Any other class attribute is a constant. A command, a query or a migration that changes one, or a container, a
+    record or an instance of your own class in it, fails and the change is undone. Calls that run at the same time fail
+    too. A change to a global variable, a closure or a helper's default argument may be a cache, so it only logs
+    `state_not_replicated`. Global variables, and attributes with more than 100 elements, are checked in a sample of the
+    calls, but in every call in `LocalMember`. Oarlock does not check `read` blocks, generators, a library's objects
+    such as loggers and queues, or the variables of other classes and modules.
 
     Commands, queries, validators and migrations each run in a copy of the `decimal` context of the module that defines
     the class. A `read` block uses the caller's context.

@@ -27,7 +27,7 @@ class IndexMismatch(RuntimeError):
 
 
 class NotReplicated(TypeError):
-    """A command or a migration has changed a class attribute. The message is returned to the client."""
+    """A command, a query or a migration has changed a class attribute. The message is returned to the client."""
 
 
 class CannotActivate(Exception):

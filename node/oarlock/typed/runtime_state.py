@@ -66,7 +66,7 @@ class RuntimeState:
         self.times = {name: CommandTimings() for name in cls._commands}
         self.active_versions = ActiveVersions(cls)
         self.has_new_schema = True  # whether `check_indexes` has yet to see the active schema
-        self.guard = self.new_guard()
+        self.guard = StateGuard(cls, checks_every_call=self.is_local)
         self.blocked = BlockedCalls()
         self.activation_failures = 0
         self._logged_failures: dict[tuple[str, str], tuple[float, int]] = {}  # the start of the minute, and the count
@@ -74,9 +74,6 @@ class RuntimeState:
         # This holds the name, the index and the start time of the running call from before cluster version 3.
         self.running_legacy_call: tuple[str, int, float] | None = None
         self.on_changes: list[Callable[[ChangedKeys], None]] = []  # called just before a transaction commits
-
-    def new_guard(self) -> StateGuard:
-        return StateGuard(self.cls, checks_every_call=self.is_local)
 
     @property
     def index_check_due(self) -> bool:

@@ -1,4 +1,4 @@
-"""Tests the detection of commands that keep state outside the tables."""
+"""Tests the detection of commands and queries that keep state outside the tables."""
 
 import enum
 import functools
@@ -7,6 +7,7 @@ import logging
 import re
 import threading
 from collections import Counter, defaultdict, deque
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import ClassVar, Final
@@ -15,10 +16,12 @@ import msgspec
 import pydantic
 import pytest
 from structlog.testing import capture_logs
+from tests.support.in_process_member import running_member, until
 from tests.unit.typed.support import notes, rows, running
 
-from oarlock import MachineError, Rejected
+from oarlock import MachineError, Rejected, query
 from oarlock.testing import LocalMember
+from oarlock.typed import TypedMachine
 from oarlock.typed.unreplicated.guard import StateGuard
 
 
@@ -179,3 +182,49 @@ def test_a_member_samples_a_large_attribute_and_still_reports_its_change():
     with capture_logs() as logs:
         guard.before("put")
     assert [entry["variable"] for entry in logs] == ["Notes.large"]
+
+
+def with_caching_query():
+    def peek(self) -> int:
+        self.cache[len(self.cache)] = 1
+        return len(self.cache)
+
+    def size(self) -> int:
+        return len(self.cache)
+
+    return notes(1, str, cache={}, peek=query(peek), size=query(size))
+
+
+def test_a_query_that_changes_a_class_attribute_fails_and_changes_nothing():
+    with LocalMember(cls := with_caching_query()) as member:
+        for _ in range(2):
+            with pytest.raises(TypeError, match=r"changed the class attribute Notes\.cache"):
+                member.query(cls.peek)
+        assert member.query(cls.size) == 0
+        cls.cache["configured"] = 1
+        assert member.query(cls.size) == 1
+
+
+async def test_a_member_checks_queries_and_live_queries(tmp_path):
+    cls = with_caching_query()
+    async with running_member(tmp_path / "data", machine=TypedMachine(cls)) as member:
+        await until(member.node, lambda: member.node.environment.class_version == 1)
+        with capture_logs() as logs:
+            response = await member.client.get("/v1/queries/peek")
+            live = await member.client.get("/v1/queries/peek", headers={"accept": "text/event-stream"})
+    assert "changed the class attribute Notes.cache" in response.json()["detail"]
+    assert "machine_error" in live.text
+    assert ([entry["event"] for entry in logs].count("query_failed"), cls.cache) == (2, {})
+
+
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_a_concurrent_call_neither_hides_nor_keeps_a_change(is_changed):
+    cls = notes(1, str, cache={})
+    guard = StateGuard(cls, checks_every_call=False)
+    watches = guard.before("peek")
+    if is_changed:
+        cls.cache[1] = 1
+    with ThreadPoolExecutor(1) as pool:
+        other = pool.submit(lambda: guard.after("put", guard.before("put"))).result()
+    assert [error is not None for error in (other, guard.after("peek", watches))] == [is_changed] * 2
+    assert (cls.cache, guard.after("put", guard.before("put"))) == ({}, None)

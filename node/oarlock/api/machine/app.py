@@ -55,7 +55,7 @@ from oarlock.service.types import Freshness
 from oarlock.typed import TypedMachine
 from oarlock.typed.call_encoding import machine_error
 from oarlock.typed.calls import Call
-from oarlock.typed.errors import IndexMismatch, VersionNotActive
+from oarlock.typed.errors import IndexMismatch, NotReplicated, VersionNotActive
 from oarlock.typed.log_entries import decode_failure
 from oarlock.typed.user_errors import is_a, is_ctrl_c, plain_rejection, valid_text
 
@@ -164,7 +164,7 @@ class MachineApp(RawApp):
         usage, submitted_at = request.headers.context.usage, perf_counter()
         outcome = await self._calls.evaluate(
             Group(usage.flow[1], call.name),
-            lambda state: call.signature.value_response(call.run_query(state, arguments)),
+            lambda state: call.signature.value_response(self._calls.machine.run_query(call, state, arguments)),
             (request.scope["query_string"], body, request.headers.get(b"oarlock-details")),
         )
         if outcome.error is not None:
@@ -240,7 +240,7 @@ def call_error(call: Call, error: BaseException) -> Exception:
         log.error("query_failed", query=call.name, exc_info=error)
     else:
         log.error("command_failed", command=call.name, exc_info=error)
-    cause = error if type(error) is IndexMismatch else "see this member's log for the cause"
+    cause = error if type(error) in (IndexMismatch, NotReplicated) else "see this member's log for the cause"
     return ApiError("machine_error", f"the {call.mark.kind} {call.name} failed; {cause}")
 
 

@@ -27,6 +27,7 @@ from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError, invalid_ar
 from oarlock.service.live.subscriptions import QueryFailed, QueryResult, SharedQuery
 from oarlock.service.machines.calls import MachineCalls
 from oarlock.service.machines.query_views import QueryViews
+from oarlock.typed.adapter import TypedMachine
 from oarlock.typed.calls import Call
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.rows.changed_keys import ChangedKeys
@@ -54,11 +55,11 @@ class _Evaluation(NamedTuple):
     reads_revision: bool
 
 
-def _evaluate(query: SharedQuery, views: QueryViews) -> _Evaluation:
+def _evaluate(machine: TypedMachine, query: SharedQuery, views: QueryViews) -> _Evaluation:
     """Runs in a query thread. The arguments are decoded each time, because the query may change them."""
     rows, signature = RecordingRows(views.rows), query.call.signature
     view = views.create(rows)
-    value = query.call.run_query(view, signature.decode(query.arguments))
+    value = machine.run_query(query.call, view, signature.decode(query.arguments))
     data = signature.value_response(value)
     return _Evaluation(value, data, merged_spans(rows.reads()), view.context._was_timed, view.context._was_counted)
 
@@ -217,7 +218,8 @@ class Evaluator:
         """Starts to evaluate a due query. Unless the query is removed first, `on_done` must call `finish`."""
         del self._due[query]
         group = Group(caller, query.call.name, is_live=True)
-        self._running[query] = QueryJob(group, self._calls.query_views, partial(_evaluate, query), on_done)
+        evaluate = partial(_evaluate, self._calls.machine, query)
+        self._running[query] = QueryJob(group, self._calls.query_views, evaluate, on_done)
         self._node.queries.submit(self._running[query])
 
     def finish(self, query: SharedQuery, outcome: Outcome) -> Exception | None:

@@ -95,8 +95,8 @@ class RoundRunner:
         return True
 
     def _activation_changes(self) -> Overlay:
-        guard, writer = self.machine.new_guard(), self.writer  # A new guard samples nothing.
-        watches = guard.before("migrate")
+        guard, writer = self.machine.guard, self.writer
+        watches = guard.before("migrate", is_sampled=False)
         try:
             changes = activation_changes(self.active, writer.rows, writer.context(self.machine.cls.version))
         finally:

@@ -1,4 +1,4 @@
-"""Detects commands that keep state outside the tables, where it is neither replicated nor durable.
+"""Detects commands and queries that keep state outside the tables, where it is neither replicated nor durable.
 
-`StateGuard` decides which objects are compared around a command. `Snapshot` compares and restores them.
+`StateGuard` decides which objects are compared around a call. `Snapshot` compares and restores them.
 """

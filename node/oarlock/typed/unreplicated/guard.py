@@ -1,17 +1,20 @@
-"""Compares the class attributes and the global variables of a state machine before and after a command.
+"""Compares the class attributes and the global variables of a state machine before and after a command or query.
 
-* A command that changes a class attribute, or an object in one, fails, and the change is undone.
+* A call that changes a class attribute, or an object in one, fails, and the change is undone.
 * A change to a global variable, a closure or a helper's default argument is only logged, because it cannot be
   distinguished from a cache, a metric or the work of another thread.
-* Code outside of commands may change any of them, for example to configure the class.
+* Other code may change any of them between calls, for example to configure the class.
+* Queries run in threads, beside each other and beside a command. A change cannot be traced to one thread, and every
+  running call may have read it, so all of them fail. The guard has no lock, because a query can be paused or aborted.
 
 A comparison takes time in proportion to the number of elements. Large attributes and global variables are therefore
-compared only for the first call of each command, and then for a sample of its calls.
+compared only for the first call of each command or query, and then for a sample of its calls.
 """
 
 from __future__ import annotations
 
 import sys
+import threading
 import types
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -23,8 +26,8 @@ from oarlock.typed.definition import Machine
 from oarlock.typed.errors import NotReplicated
 from oarlock.typed.unreplicated.snapshot import Attributes, Snapshot, is_application_module
 
-SMALL_SIZE: Final = 100  # An attribute with at most this many elements is compared for every command.
-# These are the average numbers of elements that are compared for one command.
+SMALL_SIZE: Final = 100  # An attribute with at most this many elements is compared for every call.
+# These are the average numbers of elements that are compared for one call.
 SMALL_BUDGET: Final = 2000
 LARGE_BUDGET: Final = 100
 GLOBALS_BUDGET: Final = 2
@@ -35,8 +38,9 @@ _OWN_NAMES: Final = frozenset({*vars(Machine), "_abc_impl"})
 class _Watch:
     """A snapshot that is compared for as many calls as `budget` allows. `take` creates the snapshot."""
 
-    def __init__(self, take: Callable[[], Snapshot], budget: int) -> None:
-        self._take, self._budget = take, budget
+    def __init__(self, take: Callable[[], Snapshot], budget: int, *, only_logs: bool = False) -> None:
+        self._take, self._budget, self.only_logs = take, budget, only_logs
+        self.running: dict[int, list[str]] = {}  # for the thread of each checked call, the changes undone during it
         self.snapshot = take()
         self.interval = 1 + self.snapshot.size // budget
 
@@ -46,48 +50,61 @@ class _Watch:
 
 
 class StateGuard:
-    """Use it only in the command thread. With `checks_every_call`, nothing is sampled."""
+    """All threads share this object. With `checks_every_call`, nothing is sampled."""
 
     def __init__(self, cls: type[Machine], *, checks_every_call: bool) -> None:
         self._home = cls.__module__.partition(".")[0]
         self._bases = [base for base in cls.__mro__ if base is not Machine and self._is_guarded(base)]
         self._checks_every_call = checks_every_call
         self._calls: Counter[str] = Counter()
-        self._offenders: set[str] = set()  # the commands that have changed an attribute, which are no longer sampled
+        self._offenders: set[str] = set()  # the calls that have changed an attribute, which are no longer sampled
         self._ignored: set[str] = set()  # the variables that have been logged, or that other code changes
 
-    def before(self, command: str) -> list[_Watch]:
-        """Prepares to run a command or a migration. Pass the result to `after`."""
-        count = 0 if self._checks_every_call or command in self._offenders else self._calls[command]
+    def before(self, command: str, *, is_sampled: bool = True) -> list[_Watch]:
+        """Prepares to run a command, a query or a migration. Pass the result to `after`, in the same thread."""
+        count = 0 if self._checks_every_call or not is_sampled or command in self._offenders else self._calls[command]
+        thread = threading.get_ident()
         self._calls[command] += 1
         watches = [watch for watch in self._watches if not count % watch.interval]
         for watch in watches:
-            if not watch.snapshot.is_unchanged():
-                if watch is self._globals:  # The application's own threads may keep changing these variables.
+            watch.running.pop(thread, None)  # An aborted query may not have reached `after`.
+            if not watch.snapshot.is_unchanged() and not watch.running:  # A running call may be the cause.
+                if watch.only_logs:  # The application's own threads may keep changing these variables.
                     self._ignored.update(watch.snapshot.changes(undo=False))
                 elif watch.interval > 1 and not self._checks_every_call:  # An unsampled call may be the cause.
                     self._log(watch.snapshot.changes(undo=False))
                 watch.renew()
+            watch.running[thread] = []
         return watches
 
     def after(self, command: str, watches: list[_Watch]) -> NotReplicated | None:
-        """Undoes the command's changes to class attributes, and returns the error with which it must then fail."""
-        error = None
+        """Undoes the call's changes to class attributes, and returns the error with which it must then fail."""
+        undone: list[str] = []
         for watch in watches:
-            if watch.snapshot.is_unchanged():
-                continue
-            if watch is self._globals:
-                self._log(watch.snapshot.changes(undo=False), command=command)
-                watch.renew()
-            elif labels := watch.snapshot.changes(undo=True):
-                self._offenders.add(command)
-                error = NotReplicated(
-                    f"it changed the class attribute {labels[0]}, which is not replicated; declare it as a Table or a"
-                    " Value if it is state, or use functools.cache for a cache"
-                )
-            elif not watch.snapshot.is_unchanged():
-                watch.renew()
-        return error
+            try:
+                if not watch.snapshot.is_unchanged():
+                    self._handle_change(command, watch)
+            finally:
+                undone += watch.running.pop(threading.get_ident(), ())
+        if not undone:
+            return None
+        self._offenders.add(command)
+        return NotReplicated(
+            f"it, or a concurrent call, changed the class attribute {undone[0]}, which is not replicated; declare it as"
+            " a Table or a Value if it is state, or use functools.cache for a cache"
+        )
+
+    def _handle_change(self, command: str, watch: _Watch) -> None:
+        labels = watch.snapshot.changes(undo=False)
+        if watch.only_logs:
+            self._log(labels, command=command)
+            watch.renew()
+            return
+        for undone in watch.running.copy().values():  # This comes first, because the undo hides the change from them.
+            undone.extend(labels)
+        watch.snapshot.changes(undo=True)
+        if not labels and len(watch.running) == 1 and not watch.snapshot.is_unchanged():
+            watch.renew()
 
     def _log(self, labels: list[str], **details: str) -> None:
         for label in sorted(set(labels) - self._ignored):
@@ -102,13 +119,9 @@ class StateGuard:
         watches = [
             _Watch(lambda: self._take_attributes(lambda label: label not in large, self._bases), SMALL_BUDGET),
             _Watch(lambda: self._take_attributes(large.__contains__, []), LARGE_BUDGET),
-            self._globals,
+            _Watch(self._take_globals, GLOBALS_BUDGET, only_logs=True),
         ]
         return [watches[0], *(watch for watch in watches[1:] if watch.snapshot.size)]
-
-    @cached_property
-    def _globals(self) -> _Watch:
-        return _Watch(self._take_globals, GLOBALS_BUDGET)
 
     def _is_guarded(self, base: type) -> bool:
         return issubclass(base, Machine) or is_application_module(base.__module__, self._home)

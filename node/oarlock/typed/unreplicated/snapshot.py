@@ -140,7 +140,8 @@ class Snapshot:
                 names = [name for name in _changed_keys(live, saved) if not name.startswith("__")]
                 labels += [f"{label}.{name}" for name in names]
                 for name in names if undo else ():
-                    setattr(owner, name, saved[name]) if name in saved else delattr(owner, name)
+                    with suppress(AttributeError):  # Another thread may have undone the same change.
+                        setattr(owner, name, saved[name]) if name in saved else delattr(owner, name)
             elif not _has_only_filled_cache(owner, live, saved):
                 labels.append(label)
                 if undo:
@@ -194,14 +195,14 @@ def _restore(live: Any, saved: Any) -> None:
         is_struct = isinstance(live.owner, msgspec.Struct)
         assign: Any = msgspec.structs.force_setattr if is_struct else object.__setattr__
         for name in _changed_keys(live.copy(), saved):
-            delattr(live.owner, name) if saved[name] is _UNSET else assign(live.owner, name, saved[name])
+            with suppress(AttributeError):  # Another thread may have undone the same change.
+                delattr(live.owner, name) if saved[name] is _UNSET else assign(live.owner, name, saved[name])
     elif isinstance(live, dict):  # A query may be reading the other keys in its own thread.
         for key in _changed_keys(live, saved):
-            live.__setitem__(key, saved[key]) if key in saved else live.pop(key)
+            live.__setitem__(key, saved[key]) if key in saved else live.pop(key, None)
     elif isinstance(live, set):
         live.symmetric_difference_update(live ^ saved)
     elif isinstance(live, deque):
-        live.clear()
-        live.extend(saved)
+        deque.__init__(live, saved, live.maxlen)  # This is one step, so two threads cannot both append.
     elif isinstance(live, (list, bytearray)):
         live[:] = saved
