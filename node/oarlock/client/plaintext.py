@@ -60,7 +60,10 @@ def probe_for(request: httpx.Request, confirmed: set[bytes]) -> httpx.Request | 
     if _is_loopback(url.host):
         return None
     path = _ROUTE.sub(b"", url.raw_path.partition(b"?")[0]) + b"/version"
-    return httpx.Request("GET", url.copy_with(raw_path=path), extensions=request.extensions)
+    # The check needs a time limit even if the request has none, so that it can report that nothing was sent.
+    limits = request.extensions.get("timeout", {})
+    timeout = {name: seconds or limits.get("connect") for name, seconds in limits.items()}
+    return httpx.Request("GET", url.copy_with(raw_path=path), extensions={**request.extensions, "timeout": timeout})
 
 
 def requires_tls(response: httpx.Response) -> bool:

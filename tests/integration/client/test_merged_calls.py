@@ -338,7 +338,7 @@ def test_a_nested_transaction_outlasts_the_turn_of_its_caller(store, monkeypatch
 # -- the guide
 
 
-def test_the_fastapi_service_of_the_guide_works(local, monkeypatch):
+def test_the_fastapi_service_of_the_guide_works(local, store, monkeypatch):
     section = manual.sections(manual.CURRENT.page("use/python.md"))["Keep sessions and counters in FastAPI"]
     monkeypatch.setenv("OARLOCK_ENDPOINTS", local.url)
     exec(compile(*manual.code_blocks(section, "python"), "app.py", "exec", dont_inherit=True), module := {})
@@ -347,5 +347,5 @@ def test_the_fastapi_service_of_the_guide_works(local, monkeypatch):
             assert browser.get("/me").status_code == 401
             browser.post("/login", params={"user": user}).raise_for_status()
             assert browser.get("/me").json() == {"user": user, "visits": 1}
-            assert {browser.get("/me").status_code for _ in range(99)} == {200}
-            assert browser.get("/me").status_code == 429
+            store.increment(f"requests/{user}", 98)
+            assert [browser.get("/me").status_code for _ in range(2)] == [200, 429]

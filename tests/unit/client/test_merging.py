@@ -143,8 +143,9 @@ def test_only_a_write_with_a_temporary_error_is_sent_again_until_its_deadline(ru
     run(scenario(SimulatedStore()))
 
 
-def test_a_write_is_not_sent_again_after_a_response_so_late_that_a_proxy_may_have_repeated_it(run):
-    store = SimulatedStore(1.1)
+def test_a_write_stays_in_its_batch_if_a_proxy_may_have_repeated_the_request(run, monkeypatch):
+    monkeypatch.setattr("oarlock.client.retries.PROMPT_SECONDS", 0.3)
+    store = SimulatedStore(0.4)
     store.reject = lambda key: failed(429, "too_many_leases")
     assert [error.code for error in run(puts(store, 2))] == ["too_many_leases"] * 2
     assert store.requests == [EMPTY_BATCH, (PATH, 2)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 import socketserver
 import threading
 from collections.abc import Callable, Iterator
@@ -65,6 +66,13 @@ def test_tls_port_receives_neither_the_token_nor_the_key(write_twice: Write, res
     assert {request.partition(b"\r\n")[0] for request in seen} == {b"GET /version HTTP/1.1"}
     assert b"sEcret" not in b"".join(seen)
     assert code is None or (raised.value.code, raised.value.outcome) == (code, "not_applied")
+
+
+@pytest.mark.slow
+def test_a_write_is_not_applied_if_its_check_gets_no_response(write_twice: Write) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(Error) as raised:
+        write_twice(f"http://127.0.0.1:{silent.getsockname()[1]}")
+    assert (raised.value.code, raised.value.outcome) == ("unreachable", "not_applied")
 
 
 def test_plaintext_port_is_checked_once_and_then_gets_the_token(write_twice: Write) -> None:
