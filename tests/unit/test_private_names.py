@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ast
 import asyncio
+import gzip
 import importlib.util
 import inspect
 import json
@@ -26,7 +27,7 @@ from uvicorn.server import ServerState
 
 from oarlock.api.transport.http1.connection import BoundedProtocol
 from oarlock.api.transport.http1.server import EmbeddedConfig, PortServer
-from oarlock.client.http_requests import HEADERS, build_request
+from oarlock.client.http_requests import HEADERS, build_request, with_body
 from oarlock_operator.k8s import kubeconfig
 
 ROOT = Path(__file__).parents[2]
@@ -165,3 +166,12 @@ def test_the_client_builds_the_same_requests_as_httpx(origin: str, path: str) ->
         expected = httpx.Request(method, origin + path, headers=HEADERS, content=content)
         assert (built.url, built.url.raw_path, built.read()) == (expected.url, expected.url.raw_path, content)
         assert built.headers == expected.headers
+
+
+@pytest.mark.parametrize("is_compressed", [False, True])
+def test_the_client_completes_a_response_as_httpx_does(is_compressed: bool) -> None:
+    """The client sets a private attribute of `httpx.Response`."""
+    headers, body = ({"Content-Encoding": "gzip"}, gzip.compress(b"[1]")) if is_compressed else ({}, b"[1]")
+    response = httpx.Response(200, headers=headers, stream=httpx.SyncByteStream())
+    with_body(response, httpx.Request("GET", "http://m1"), [body[:1], body[1:]])
+    assert (response.content, response.text, response.json(), response.url) == (b"[1]", "[1]", [1], "http://m1")

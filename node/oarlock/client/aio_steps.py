@@ -14,6 +14,7 @@ import httpx
 
 from oarlock.base.http_clients import drop_tracebacks
 from oarlock.client.cancellation import Cancellation, on_cancel, raise_if_canceled
+from oarlock.client.http_requests import with_body
 from oarlock.client.pools import Pools
 from oarlock.client.retries import AttemptResult, AttemptStep, Steps
 
@@ -133,9 +134,10 @@ async def _exchange(transport: httpx.AsyncBaseTransport, step: AttemptStep) -> h
     # `perform` abandons the attempt at its deadline, so a timer for each read and write would only add to the cost.
     request.extensions["timeout"].update(read=None, write=None)
     response = await transport.handle_async_request(request)
-    response.request = request
-    await response.aread()
-    return response
+    assert isinstance(response.stream, httpx.AsyncByteStream)
+    pieces = [piece async for piece in response.stream]
+    await response.stream.aclose()
+    return with_body(response, request, pieces)
 
 
 def _drop_closed_loops(pools: Pools[httpx.AsyncBaseTransport]) -> None:

@@ -1,4 +1,4 @@
-"""Builds httpx requests. The general constructors of httpx would take a sixth of the CPU time of a call."""
+"""Builds httpx requests, and completes responses. httpx's general methods would take a fifth of a call's CPU time."""
 
 from __future__ import annotations
 
@@ -26,6 +26,16 @@ def build_request(
         headers["content-length"] = str(len(content))
     stream = httpx.ByteStream(content)
     return httpx.Request(method, parsed, headers=headers, stream=stream, extensions={"timeout": timeout})
+
+
+def with_body(response: httpx.Response, request: httpx.Request, pieces: list[bytes]) -> httpx.Response:
+    """Completes a response whose stream has yielded `pieces`, and has been closed."""
+    response.request, response.stream = request, httpx.ByteStream(content := b"".join(pieces))
+    if b"content-encoding" in [name.lower() for name, _ in response.headers.raw]:
+        response.read()  # A proxy may compress the response, although the request asks it not to.
+    else:
+        response._content = content
+    return response
 
 
 def parse_url(text: str) -> httpx.URL:

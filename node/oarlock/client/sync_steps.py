@@ -22,6 +22,7 @@ import httpx
 
 from oarlock.base.http_clients import drop_tracebacks
 from oarlock.client.cancellation import Cancellation, on_cancel, raise_if_canceled
+from oarlock.client.http_requests import with_body
 from oarlock.client.pools import Pools, inherited
 from oarlock.client.retries import AttemptResult, AttemptStep, Steps
 
@@ -124,9 +125,7 @@ def _exchange(transport: httpx.BaseTransport, step: AttemptStep, seconds: float 
         if time.monotonic() > step.deadline:
             raise httpx.ReadTimeout("the response was not complete within the timeout")
     response.stream.close()
-    response.request, response.stream = request, httpx.ByteStream(b"".join(pieces))
-    response.read()
-    return response
+    return with_body(response, request, pieces)
 
 
 @contextlib.contextmanager
