@@ -164,7 +164,9 @@ def _recorded_result(write: Write | RequestError, command: bytes | RequestError,
         code = result.body.decode()
         if isinstance(command, RequestError) and command.code == code:
             return command
-        return ServiceError(code, "the first attempt of this batch rejected the write; send it again in a new batch")
+        return ServiceError(
+            code, "the first attempt of this batch rejected the write; retry with another Idempotency-Key"
+        )
     assert not isinstance(write, RequestError), "an invalid write is invalid in every attempt with this identity"
     return result_of(write, result)
 
