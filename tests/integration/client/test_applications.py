@@ -326,7 +326,10 @@ def test_an_assignment_follows_a_lease_that_changes_before_the_commit(local: Loc
 def test_an_assignment_to_the_key_of_a_lock_does_not_release_it(store: Client) -> None:
     with store.lock("job") as lock:
         (entry,) = store.list("job/")
-        store.transaction(lambda t: t.__setitem__(entry.key, "note"), fence=lock)()
+        store.transaction(lambda t: t.__setitem__(entry.key, f"{t.get(entry.key)}: read first"), fence=lock)()
+        store.transaction(lambda t: t.__setitem__(entry.key, "not fenced"))()
+        with pytest.raises(Error, match="would release the lock"):  # The commit first assumes that there is no lease.
+            store.transaction(lambda t: t.__setitem__(entry.key, "not read"), fence=lock)()
         store.put("still held", "", fence=lock)
 
 
