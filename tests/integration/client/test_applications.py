@@ -20,7 +20,7 @@ import pytest
 from tests.support import manual
 from tests.support.waiting import wait_until
 
-from oarlock.client import AsyncClient, Canceled, Cancellation, Client, Compacted, Lost, watches
+from oarlock.client import AsyncClient, Canceled, Cancellation, Client, Compacted, Error, Lost, watches
 from oarlock.client.txn_buffer import TxnBuffer
 from oarlock.testing import LocalStore
 
