@@ -17,6 +17,7 @@ from oarlock.client import Error
 from oarlock.client.calls import Calls
 from oarlock.client.lease_lifecycle import LockLifecycle
 from oarlock.client.retries import CORRECTION_SECONDS, MAX_KEYS
+from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.machine.idempotency import LIFETIME_MS, rejects_new_key, uuid7_ms
 
 YEAR = 365 * 86_400
@@ -32,7 +33,7 @@ class Leader:
     def __call__(self, request, seconds=0.01):
         key, now = request.headers.get("idempotency-key"), self.world.now
         if key and self._expiries.get(key, 0) <= now:
-            if rejects_new_key(key, wall_ms := int((now + self.ahead) * 1000), 0, 0):
+            if rejects_new_key(key, wall_ms := int((now + self.ahead) * 1000), 0, 0, LATEST_VERSION):
                 body = {"code": "idempotency_expired", "outcome": "unknown", "detail": "expired"}
                 return seconds, ok(body | {"key_age_seconds": (wall_ms - uuid7_ms(key)) // 1000}, 409)
             self.applied, self._expiries[key] = self.applied + 1, now + LIFETIME_MS / 1000
