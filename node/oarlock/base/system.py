@@ -360,10 +360,12 @@ def silence_of_closed_socket(connection: socket.socket) -> float | None:
 
     The result is infinite after a reset. It is None if the socket is open, or if the kernel cannot tell, as on macOS.
     """
+    if (option := getattr(socket, "TCP_INFO", None)) is None:
+        return None
     try:
-        info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+        info = connection.getsockopt(socket.IPPROTO_TCP, option, _TCP_INFO.size)
         state, sent_ms, received_ms = _TCP_INFO.unpack(info)
-    except (AttributeError, OSError, struct.error):
+    except (OSError, struct.error):
         return None
     return {_TCP_CLOSE: math.inf, _TCP_CLOSE_WAIT: min(sent_ms, received_ms) / 1000}.get(state)
 

@@ -123,6 +123,7 @@ def test_transaction_that_is_not_json_is_a_usage_error(shell: Shell, body: bytes
 POSITIONS = [
     *("get {}", "get k --revision {}", "get k --token {}", "get k -e {}", "delete {}", "list {}", "list --limit {}"),
     *("put k v --lease {}", "put k v --ttl {}", "put k v --idempotency-key {}", "put k --file {}", "txn {}"),
+    *("increment {}", "increment k --ttl {}", "export {} /dev/null/a", "export k /dev/null/{}", "import /absent/{}"),
     *("history {}", "history k --before {}", "history k --limit {}"),
     *("diff {} --revision 1", "diff k --time {}", "undo k --dry-run --from {}", "undo {} --dry-run --revision 1"),
     *("usage {}", "usage --depth {}", "usage --from {}", "usage -e {}"),

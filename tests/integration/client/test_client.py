@@ -103,4 +103,5 @@ def test_client_imports_no_server_modules() -> None:
     others = [module for module in eval(done) if not module.startswith("oarlock.client")]
     shared = {"version", "errors", "base", "base.delays", "base.http_clients", "base.urls", "base.wait_time"}
     shared |= {"tls", "tls.client_names", "tls.contexts", "tls.pem", "base.text", "base.credentials_directory"}
+    shared |= {"base.misspelling", "base.token_names"}
     assert set(others) == {"oarlock", *(f"oarlock.{name}" for name in shared)}

@@ -16,7 +16,7 @@ from tests.support.releases import V0_7_0, python
 
 from oarlock.client import batches
 
-ROUNDS = int(os.environ.get("OARLOCK_MERGED_ROUNDS", "1"))
+ROUNDS = int(os.environ.get("MERGED_ROUNDS", "1"))
 
 
 @pytest.fixture
