@@ -76,7 +76,7 @@ class ClusterIdentity:
             urls.add(url)
             if has_served:
                 self._doubted_at = None
-        elif not self.id or (url in urls and self._has_servedor(cluster)):
+        elif not self.id or (url in urls and self._is_successor(cluster)):
             self._own = cluster, {url for url, latest in self._latest.copy().items() if latest == cluster}
             self._doubted_at = None
             if own:
@@ -98,7 +98,7 @@ class ClusterIdentity:
         reason = f"{url} belongs to the cluster {unquote(found)}, but this client uses {own}; {remedy}"
         return Error(reason, code="other_cluster", retryable=True, status=421)
 
-    def _has_servedor(self, cluster: str) -> bool:
+    def _is_successor(self, cluster: str) -> bool:
         now, doubted_at = time.monotonic(), self._doubted_at
         if doubted_at is None:
             self._doubted_at = doubted_at = now
