@@ -123,6 +123,7 @@ QUERY_READERS: dict[str, Callable[[Mapping[str, bytes]], object]] = {
     "consistency": request_values.freshness_of,
     "key_b64": lambda given: request_values.key_of(b"/v1/kv", b"/v1/kv", given, Limits()),
     **{name: partial(request_values.flag, name=name) for name in ("keys_only", "count_only", "redirect", "idempotent")},
+    "remaining_ttl": partial(request_values.flag, name="remaining_ttl"),
     "prefix": lambda given: given.get("prefix"),
     "after": lambda given: given.get("after"),
     "min_revision": lambda given: request_values.number(given, "min_revision", 1, request_values.MAX_REVISION),
@@ -155,6 +156,7 @@ def read_key(data: bytes) -> None:
 QUERY = (
     b"limit=10&prefix=%61&revision=3&consistency=stale&after=b+c&keys_only=true&count_only&redirect=false"
     b"&idempotent=true&key_b64=YQ==&min_revision=2&wait_revision=0&wait_seconds=5&lease=1f&ttl_seconds=2.5"
+    b"&remaining_ttl=true"
 )
 
 

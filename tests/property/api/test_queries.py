@@ -64,8 +64,12 @@ CALLS = {
     "list's head": Call("client", "HEAD", "/v1/kv", DECLARED["GET /v1/kv"]),
     "usage": Call("client", "GET", "/v1/usage", DECLARED["GET /v1/usage"]),
     "browse": Call("client", "GET", "/v1/browse", DECLARED["GET /v1/browse"]),
-    "history": Call("client", "GET", "/v1/history", DECLARED["GET /v1/history"] - {"key"}, b"key=a&"),
-    "prefix's history": Call("client", "GET", "/v1/history", DECLARED["GET /v1/history"] - {"prefix"}, b"prefix=a&"),
+    "history": Call(
+        "client", "GET", "/v1/history", DECLARED["GET /v1/history"] - {"key", "prefix", "start"}, b"key=a&"
+    ),
+    "prefix's history": Call(
+        "client", "GET", "/v1/history", DECLARED["GET /v1/history"] - {"key", "prefix"}, b"prefix=a&"
+    ),
     "deleted": Call("client", "GET", "/v1/deleted", DECLARED["GET /v1/deleted"]),
     "revisions": Call("client", "GET", "/v1/revisions", DECLARED["GET /v1/revisions"]),
     "locks": Call("client", "GET", "/v1/locks", DECLARED["GET /v1/locks"] | {"name_b64"}),

@@ -158,7 +158,7 @@ async def archive(history: History, root: Path, *, checks_retention: bool = True
             while await reader.poll():
                 pass
             while not spool.empty.is_set():
-                timeline, name, _, data = await spool.oldest()
+                timeline, name, *_, data = await spool.oldest()  # The releases return different tuples.
                 await create_object(store, f"{timeline}/{name.path}", data)
                 keeper.on_uploaded(timeline, name)
                 await spool.remove_oldest()

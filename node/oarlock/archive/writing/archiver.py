@@ -42,6 +42,7 @@ class Archiver:
         that could not be uploaded stay there for the next archiver. Raises EncryptionRequired.
         """
         spool, backlog = Spool(scratch, self._settings, self.state), Backlog(scratch, self._settings, self.state)
+        needs_key = False
         try:
             async with asyncio.TaskGroup() as tasks:
                 work = tasks.create_task(self._run_as_owner(spool, backlog, scratch, stop))
@@ -49,10 +50,12 @@ class Archiver:
                 await asyncio.wait([work], timeout=STOP_SECONDS)
                 work.cancel()
         except* EncryptionRequired:
-            raise EncryptionRequired(self._store.location) from None
+            needs_key = True  # Before Python 3.11.4, an error that is raised here would be wrapped in a group.
         finally:
             spool.abandon()
             backlog.abandon()
+        if needs_key:
+            raise EncryptionRequired(self._store.location)
 
     async def _run_as_owner(self, spool: Spool, backlog: Backlog, scratch: Path, stop: asyncio.Event) -> None:
         await spool.adopt()
