@@ -118,7 +118,7 @@ async def test_large_revision_is_delivered_complete_in_several_writes(
 async def test_delivery_to_many_watchers_is_spread_over_loop_iterations(
     monkeypatch: pytest.MonkeyPatch, member: RunningMember
 ) -> None:
-    """Each hears each revision once, whoever was told of it first. The patch must outlast the member's timers."""
+    """Every watcher receives each revision once. The patch must outlast the member's timers."""
     use_short_steps(member.node)
     monkeypatch.setattr(watch_hub, "WHEEL_SLOTS", 1)
     hub = WatchHub(member.node)
