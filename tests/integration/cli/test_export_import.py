@@ -80,6 +80,17 @@ def test_a_different_value_is_replaced_only_on_request(target):
     assert target.store.get("kept/a").value == b"theirs"
 
 
+def test_a_repeated_import_writes_only_the_missing_keys(target):
+    values = {f"repeated/{number:04}": b"v" for number in range(4500)}
+    existing = dict(list(values.items())[:2100]) | {"repeated/1500": b"mine", "repeated/4400": b"v"}
+    del existing["repeated/1200"]
+    target.store.put_many(existing)
+    result = target.shell.run("import", "-", stdin=export_of(*({"key": key, "value": "v"} for key in values)))
+    assert b"such as repeated/1500" in result.stderr
+    assert b"Imported 2,400 keys. Skipped 2,099 that already have the same value, 1 that have" in result.stderr
+    assert target.values("repeated/") == values | existing
+
+
 def test_an_expired_key_is_skipped_and_counted(target):
     entries = [
         {"key": f"ttl/{name}", "value": "", "expires_at": (datetime.now(UTC) + timedelta(seconds=seconds)).isoformat()}

@@ -142,6 +142,7 @@ class _Import:
     def __init__(self, client: CommandClient, totals: Totals, saved: Path | None, *, overwrite: bool) -> None:
         self.totals, self._client, self._saved = totals, client, saved
         self._condition = {} if overwrite else {"if_revision": 0}
+        self._reads_first = False  # Where keys exist, as in a repeated import, a read is cheaper than a failed write.
 
     def import_all(self, reader: ExportReader) -> None:
         """Raises CallError and Error."""
@@ -180,9 +181,14 @@ class _Import:
                 writes.append((entry, max(MIN_TTL_SECONDS, round((entry.expires_at - now).total_seconds(), 3))))
             else:
                 totals.expired += 1
+        count = len(writes)
+        if self._reads_first:
+            missing = {entry.key_bytes for entry in self._compare([entry for entry, _ in writes])}
+            writes = [(entry, ttl) for entry, ttl in writes if entry.key_bytes in missing]
         existing = self._put_alone(*writes[0]) if len(writes) == 1 else self._put_together(writes) if writes else []
-        for start in range(0, len(existing), COMPARED_KEYS):
-            self._compare(existing[start : start + COMPARED_KEYS])
+        for deleted in self._compare(existing):
+            self._count_different(deleted)
+        self._reads_first = len(writes) - len(existing) < count / 2
 
     def _put_alone(self, entry: Entry, ttl: float | None) -> list[Entry]:
         """Returns the entry if its key exists."""
@@ -209,13 +215,23 @@ class _Import:
                 raise _key_error(entry, error["detail"], error["code"])
         return [entry for entry, _ in errors]
 
-    def _compare(self, entries: Sequence[Entry]) -> None:
-        for entry, item in zip(entries, self._client.get_many(map(_key_text, entries)), strict=True):
-            if item is not None and item.value == entry.value_bytes:
-                self.totals.identical += 1
-            else:
-                self.totals.different += 1
-                self.totals.first_different = self.totals.first_different or text_field(entry.key_bytes)
+    def _compare(self, entries: Sequence[Entry]) -> list[Entry]:
+        """Counts the entries whose keys exist, and returns the others."""
+        missing = []
+        for start in range(0, len(entries), COMPARED_KEYS):
+            part = entries[start : start + COMPARED_KEYS]
+            for entry, item in zip(part, self._client.get_many(map(_key_text, part)), strict=True):
+                if item is None:
+                    missing.append(entry)
+                elif item.value == entry.value_bytes:
+                    self.totals.identical += 1
+                else:
+                    self._count_different(entry)
+        return missing
+
+    def _count_different(self, entry: Entry) -> None:
+        self.totals.different += 1
+        self.totals.first_different = self.totals.first_different or text_field(entry.key_bytes)
 
 
 def _batches(reader: ExportReader, after_line: int) -> Iterator[tuple[list[Entry], int]]:
