@@ -62,6 +62,11 @@ def _rows() -> Iterator[Row]:
 
 
 ROWS = {row.name: row for row in _rows()}
+RATIOS: dict[str, tuple[str, Callable[[Figure], float]]] = {
+    "Rate ratio": (PEER_ON_ETCD, lambda one: one.per_second),
+    "CPU ratio": (PEER_ON_ETCD, lambda one: one.client_microseconds),
+    "CPU ratio to the previous release": (RELEASED, lambda one: one.client_microseconds),
+}
 Results = Mapping[Row, Mapping[str, Sequence[Figure]]]
 
 
@@ -76,9 +81,9 @@ def text(results: Results) -> str:
                 f" {ours:,.0f} times. With the previous release, it runs {released:,.0f} times."
             )
         else:
-            ratios = _ratio(figures, lambda one: one.per_second), _ratio(figures, lambda one: one.client_microseconds)
+            ratios = (_ratio(figures, baseline, value) for baseline, value in RATIOS.values())
             rows.append([row.title, *(_cell(figures[name]) for name in clients), *ratios])
-    return "\n\n".join([markdown(["Workload", *clients, "Rate ratio", "CPU ratio"], rows), *remarks])
+    return "\n\n".join([markdown(["Workload", *clients, *RATIOS], rows), *remarks])
 
 
 def _cell(figures: Sequence[Figure]) -> str:
@@ -87,6 +92,6 @@ def _cell(figures: Sequence[Figure]) -> str:
     return f"{rate:,.0f}/s, {microseconds:,.{int(microseconds < 10)}f} µs"
 
 
-def _ratio(figures: Mapping[str, Sequence[Figure]], value: Callable[[Figure], float]) -> str:
-    ours, theirs = (list(map(value, figures[name])) for name in (OURS, PEER_ON_ETCD))
+def _ratio(figures: Mapping[str, Sequence[Figure]], baseline: str, value: Callable[[Figure], float]) -> str:
+    ours, theirs = (list(map(value, figures[name])) for name in (OURS, baseline))
     return paired("", ours, theirs, str, None, baseline="").found
