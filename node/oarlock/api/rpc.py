@@ -52,7 +52,7 @@ class RpcError(Exception):
 
 
 class NotProposed(RpcError):
-    """The status of a write that never reached a log. Only this status may make a client repeat the write."""
+    """The status of a call that never reached a log. Only this status may make a client repeat a write."""
 
 
 class Listener(Protocol):

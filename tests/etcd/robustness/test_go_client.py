@@ -3,18 +3,34 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
 from functools import partial
 from pathlib import Path
 
 import httpx
 import pytest
+from tests.chaos.namespaces import between
 from tests.etcd.robustness import programs
 from tests.etcd.robustness.isolated_cluster import NAMES, PATIENCE_SECONDS, isolated_cluster
+from tests.support.etcd_client import EtcdClient
+from tests.support.etcd_users import PASSWORD
 from tests.support.process_cluster import cluster as loopback_cluster
 from tests.support.waiting import async_wait_until
 
 # Bare TCP acknowledgments still pass, so that the cut does not stall the follower's own messages.
 WITH_PAYLOAD = "meta length > 80"
+
+# These errors show that a call was served. Every other method succeeds.
+EXPECTED_ERRORS = {
+    "AuthDisable": "clients may not disable authentication",
+    "Compact": "future revision",
+    "Leader": "election: no leader",
+    "Proclaim": "election: not leader",
+    **dict.fromkeys(("LeaseRevoke", "LeaseKeepAlive"), "lease not found"),
+    **dict.fromkeys(("UserGet", "UserDelete", "UserChangePassword"), "user name not found"),
+    **dict.fromkeys(("UserGrantRole", "UserRevokeRole"), "user name not found"),
+    **dict.fromkeys(("RoleGet", "RoleDelete", "RoleGrantPermission", "RoleRevokePermission"), "role name not found"),
+}
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -59,6 +75,46 @@ async def test_a_write_whose_forward_breaks_is_applied_once(
             result = await client.receive()
             await cluster.ready(follower, seconds=PATIENCE_SECONDS)
         assert (result, await version()) == ("Unavailable: etcdserver: request timed out", 1)
+
+
+async def test_every_method_is_served_beside_an_isolated_member_and_the_last_survivor_logs_in(tmp_path: Path) -> None:
+    program = programs.build()
+    async with isolated_cluster(tmp_path) as (cluster, network):
+        leader = await cluster.leader()
+        isolated, other = (name for name in NAMES if name != leader)
+        urls = [cluster.members[name].client_url for name in NAMES]
+
+        async def run(*arguments: str) -> list[str]:
+            output = await asyncio.to_thread(subprocess.check_output, [program, *arguments, *urls], text=True)
+            return output.splitlines()
+
+        async def has_no_leader(name: str) -> bool:
+            return not (await cluster.status(name))["leader"]
+
+        response = await cluster.http.post(f"{cluster.members[leader].peer_url}/admin/access", json={"enabled": True})
+        token = response.raise_for_status().json()["token"]
+        with EtcdClient(cluster.members[leader].client_url, token) as admin:
+            admin.call("UserAdd", name="root", password=PASSWORD)
+            admin.call("UserGrantRole", user="root", role="root")
+        with EtcdClient(cluster.members[isolated].client_url, token) as admin:
+            assert admin.call("AuthStatus").enabled  # The member has applied the token after this read.
+        network.cut(between([isolated], [leader, other]))
+        await eventually(partial(has_no_leader, isolated))
+
+        # The isolated member knows the token, but not the session that the first login with the password creates.
+        for credentials in (("admin", token), ("root", PASSWORD)):
+            results = [line.split(" ", 1) for line in await run("methods", *credentials)]
+            assert [(name, result) for name, result in results if EXPECTED_ERRORS.get(name, "OK") not in result] == []
+            assert {name for name, _ in results} > EXPECTED_ERRORS.keys()
+        with EtcdClient(cluster.members[leader].client_url, token) as admin:
+            versions = [admin.call("Range", key=key).kvs[0].version for key in (b"Put", b"Txn")]
+        assert versions == [2 * len(NAMES)] * 2
+
+        cluster.members[other].kill()
+        cluster.members[isolated].kill()
+        await eventually(partial(has_no_leader, leader))
+        assert await run("login", "admin", token) == ["OK"]
+        assert await run("login", "admin", "wrong") != ["OK"]
 
 
 async def test_the_go_mutex_and_a_native_lock_exclude_each_other(tmp_path: Path) -> None:

@@ -17,7 +17,8 @@ from oarlock.api.counters import HttpCounts
 from oarlock.api.etcd.errors import etcd_error, own_error
 from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.large_txn import check_total_operations
-from oarlock.api.etcd.request import MIN_MOVE_SECONDS, Procedure, Remainder, Response, Rpc
+from oarlock.api.etcd.redirects import hold_seconds
+from oarlock.api.etcd.request import Procedure, Remainder, Response, Rpc
 from oarlock.api.etcd.services import all_procedures
 from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.limits import Limits
@@ -42,7 +43,6 @@ _IDEMPOTENCY_KEY: Final = b"idempotency-key"
 _NODE_AGENT: Final = b"grpc-node-js/"
 _LEADERLESS: Final = (Phase.ALONE, Phase.ELECTING, Phase.NO_LEADER)
 
-HOLD_SECONDS: Final = 0.5
 TICK_SECONDS: Final = 0.1
 FIRST_REQUEST_SECONDS: Final = 0.2  # A new stream is not closed for this long, because its request may be in transit.
 STREAMS_PER_ITERATION: Final = 64  # Ending a stream wakes its tasks, whose time the scheduler cannot measure.
@@ -175,28 +175,34 @@ class EtcdAdapter:
         gate, kind = self.node.clients, _kind_of(rpc.procedure, request)
         if rpc.requires_leader:
             kind = Kind.LEADER_STREAM if kind is Kind.STREAM else Kind.LEADER_CALL
-        elif kind is Kind.CALL and gate.phase() in _LEADERLESS and (seconds_left := rpc.seconds_to_move) is not None:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(min(_hold_seconds(seconds_left), self.deadlines.seconds)):
-                    while gate.phase() in _LEADERLESS:
-                        await self.node.changed.wait()
-            if gate.phase() in _LEADERLESS:
-                raise no_leader()
+        elif gate.phase() in _LEADERLESS and (kind is Kind.CALL or self._has_unknown_credentials(rpc)):
+            await self._hold(rpc)
         await gate.wait(kind, self.deadlines.seconds)
         gate.check(kind)
         if rpc.call.ended:  # A write must not take effect long after its client has given up.
             raise Disconnected
 
+    def _has_unknown_credentials(self, rpc: Rpc) -> bool:
+        """Returns True if only a leader can tell whether the call's token or certificate is new or invalid."""
+        call = rpc.call
+        if rpc.procedure.public or (_credentials(call.metadata) is None and call.certificate_name is None):
+            return False
+        try:
+            return self._callers.find(call) is None
+        except RequestError:  # The call reports this error when it is authenticated.
+            return False
 
-def _hold_seconds(seconds_left: float) -> float:
-    """Returns how long a call of etcd's Go client waits for a leader, before the client tries its next endpoint.
-
-    The client makes at most 100 attempts, which should last until its deadline. The last one ends shortly before that.
-    """
-    spare_seconds = seconds_left - MIN_MOVE_SECONDS - TICK_SECONDS
-    if spare_seconds > 0:
-        return min(spare_seconds, max(HOLD_SECONDS, seconds_left / 50))
-    return max(seconds_left / 2, seconds_left - HOLD_SECONDS / 2)
+    async def _hold(self, rpc: Rpc) -> None:
+        """Lets a call of etcd's Go client wait briefly for a leader, and then raises the error that redirects it."""
+        gate, seconds_left = self.node.clients, rpc.seconds_to_move
+        if seconds_left is None or (seconds := hold_seconds(rpc.procedure.path, seconds_left)) is None:
+            return
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(min(seconds, self.deadlines.seconds)):
+                while gate.phase() in _LEADERLESS:
+                    await self.node.changed.wait()
+        if gate.phase() in _LEADERLESS:
+            raise no_leader()
 
 
 def _needs_stream_error(call: Call, error: RpcError) -> bool:

@@ -3,7 +3,7 @@
 * etcd's Go client repeats any call, including a write, after `DeadlineExceeded`, `Canceled` or an authentication error.
   A write could then be applied twice. To prevent this, a failed request that may have taken effect gets the code
   `Unavailable`, or `Internal` after an unexpected exception (safety rule 8, write outcomes). A member without a leader
-  uses that retry to send the client elsewhere with a write that it never proposed (`Rpc.set_exception`).
+  uses that retry to send the client elsewhere with a write that it never proposed (`redirects.py`).
 * The Go client resumes a stream only after `Unavailable`, so every temporary failure of a stream has that code.
 """
 

@@ -10,6 +10,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
+from math import inf
 from time import perf_counter
 from typing import Any, Final, Protocol, TypeAlias, cast
 
@@ -17,14 +18,16 @@ from google.protobuf.message import DecodeError, Message
 
 from oarlock.api.etcd.errors import etcd_error, own_error, to_retried_status, to_status, to_stream_status
 from oarlock.api.etcd.large_txn import NESTING_LIMIT
+from oarlock.api.etcd.redirects import redirect_read, redirect_write
 from oarlock.api.http.recording import RequestRecorder
-from oarlock.api.rpc import Call, Code, NotProposed, RpcError
+from oarlock.api.rpc import Call, Code, RpcError
 from oarlock.api.transport.http2.encoding import TIMEOUT, timeout_seconds
 from oarlock.runtime.clients.cold_reads import ColdRead
 from oarlock.runtime.clients.pins import Pin
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.runtime.node import Node
+from oarlock.runtime.request_failures import lack_of_resources
 from oarlock.runtime.sharing.usage import CALL_BYTES
 from oarlock.service.auth import ANONYMOUS, check_still_valid, current_caller
 from oarlock.service.context import RequestContext
@@ -35,8 +38,6 @@ from oarlock.service.types import Prepared
 MAX_QUEUED_REQUESTS: Final = 64  # If a stream has more unread requests than this, its client is paused.
 MAX_OTHER_REQUEST_BYTES: Final = 2 << 20  # --max-request-bytes raises only the limit of writes and transactions.
 MAX_QUEUED_BYTES: Final = 64 << 10
-MIN_MOVE_SECONDS: Final = 1.5  # With less time left, the caller might not learn the outcome of another attempt.
-MOVE_MESSAGE: Final = "oarlock: this member has no leader, and has not proposed the write; try another member"
 
 Response: TypeAlias = Message | bytes
 """A response, which may already be serialized."""
@@ -145,13 +146,13 @@ class Rpc:
     def seconds_to_move(self) -> float | None:
         """The time left for a unary call of etcd's Go client, which can repeat the call on its next endpoint.
 
-        It is None for other clients, and for a call that requires a leader or has no deadline.
+        It is infinite without a deadline. It is None for other clients, and for a call that requires a leader.
         """
         metadata = self.call.metadata
-        timeout = TIMEOUT.fullmatch(metadata.get(b"grpc-timeout", b""))
-        if self._streams or self.requires_leader or b"client-api-version" not in metadata or timeout is None:
+        if self._streams or self.requires_leader or b"client-api-version" not in metadata:
             return None
-        return timeout_seconds(timeout[0]) - (perf_counter() - self._started_at)
+        timeout = TIMEOUT.fullmatch(metadata.get(b"grpc-timeout", b""))
+        return inf if timeout is None else timeout_seconds(timeout[0]) - (perf_counter() - self._started_at)
 
     def parse(self, message: bytes) -> Any:
         if len(message) > MAX_OTHER_REQUEST_BYTES and not self.procedure.writes:
@@ -317,12 +318,21 @@ class Rpc:
         else:
             writes, took_effect = self.procedure.writes, self.context.took_effect
             status = to_status(error, writes=writes, took_effect=took_effect, is_proposed=self.usage.is_proposed)
-            # Without a handler, the call has at most one command, which gets `no leader` only if it was not proposed.
-            is_unproposed = status.message == "etcdserver: no leader" and not self.has_handler
-            if is_unproposed and self.procedure.writes and (self.seconds_to_move or 0) >= MIN_MOVE_SECONDS:
-                status = NotProposed(Code.DEADLINE_EXCEEDED, MOVE_MESSAGE, status.trailers)
+        if status.code is Code.UNAVAILABLE and (seconds_left := self.seconds_to_move) is not None:
+            status = self._redirect(error, status, seconds_left)
         self.call.finish(status)
         self._end(status.code)
+
+    def _redirect(self, error: Exception, status: RpcError, seconds_left: float) -> RpcError:
+        """Returns the status after which etcd's Go client tries its next endpoint, or `status` if it must not."""
+        if self.procedure.writes:
+            # Without a handler, the call has at most one command, which gets `no leader` only if it was not proposed.
+            is_unproposed = status.message == "etcdserver: no leader" and not self.has_handler
+            return redirect_write(status, seconds_left) if is_unproposed else status
+        cause = lack_of_resources(error) or error
+        if isinstance(cause, RequestError) and cause.code == "overloaded":  # Repeated logins would add to the load.
+            return status
+        return redirect_read(self.procedure.path, status, seconds_left)
 
     def cancel(self, msg: object = None) -> None:
         """Ends the call with a timeout error, because the operation from `Procedure.prepare` missed its deadline."""

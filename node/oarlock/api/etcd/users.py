@@ -15,6 +15,8 @@ from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.machine.auth import user_commands as commands
 from oarlock.machine.auth.roles import READ_WRITE, ROOT, Grant
 from oarlock.machine.auth.users import find_role, find_user
+from oarlock.runtime.errors import RequestError
+from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.service.auth import ANONYMOUS, Authenticator
 from oarlock.service.consensus import Consensus
 from oarlock.service.long_operations import Disconnected
@@ -45,16 +47,31 @@ class AuthService:
                 self.authenticate,
                 uses_store=False,
                 public=True,
+                kind=self._kind_of_login,
                 retried=True,
             ),
             Procedure(f"{auth}/AuthStatus", pb.AuthStatusRequest, self.status, uses_store=False),
         ]
 
-    async def authenticate(self, rpc: Rpc, request: pb.AuthenticateRequest) -> Response:
-        token, certificate_name = token_of(request.name, request.password), rpc.call.certificate_name
+    def _kind_of_login(self, request: pb.AuthenticateRequest) -> Kind:
+        """A login needs no leader if this member would accept its token for a stale read.
+
+        Such a login grants nothing, because it returns the token that the client has sent.
+        """
+        try:
+            caller = self._authenticator.find(self._token_in(request).encode(), None)
+        except RequestError:
+            return Kind.CALL
+        return Kind.CALL if caller in (None, ANONYMOUS) else Kind.STALE_READ
+
+    def _token_in(self, request: pb.AuthenticateRequest) -> str:
         user = self._node.auth.state.tokens.get(request.name)
         if user is not None and user.is_user:  # A session token is not a password.
-            token = ""
+            return ""
+        return token_of(request.name, request.password)
+
+    async def authenticate(self, rpc: Rpc, request: pb.AuthenticateRequest) -> Response:
+        token, certificate_name = self._token_in(request), rpc.call.certificate_name
         caller = self._authenticator.find(token.encode(), certificate_name)
         # The token may have been issued a moment ago, or authentication enabled while this member was disconnected.
         if caller is None or caller is ANONYMOUS:
