@@ -31,6 +31,7 @@ EXPECTED_ERRORS = {
     **dict.fromkeys(("UserGrantRole", "UserRevokeRole"), "user name not found"),
     **dict.fromkeys(("RoleGet", "RoleDelete", "RoleGrantPermission", "RoleRevokePermission"), "role name not found"),
 }
+LOCAL_METHODS = {"Authenticate", "SerializableRange", "Watch", "Alarm"}  # A member serves these without a leader.
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -88,6 +89,9 @@ async def test_every_method_is_served_beside_an_isolated_member_and_the_last_sur
             output = await asyncio.to_thread(subprocess.check_output, [program, *arguments, *urls], text=True)
             return output.splitlines()
 
+        async def call_methods(user: str, password: str) -> list[list[str]]:
+            return [line.split(" ", 1) for line in await run("methods", user, password)]
+
         async def has_no_leader(name: str) -> bool:
             return not (await cluster.status(name))["leader"]
 
@@ -96,14 +100,25 @@ async def test_every_method_is_served_beside_an_isolated_member_and_the_last_sur
         with EtcdClient(cluster.members[leader].client_url, token) as admin:
             admin.call("UserAdd", name="root", password=PASSWORD)
             admin.call("UserGrantRole", user="root", role="root")
+        tokens_url, headers = f"{cluster.members[leader].client_url}/v1/tokens", {"Authorization": f"Bearer {token}"}
+        response = await cluster.http.post(tokens_url, json={"name": "former", "admin": True}, headers=headers)
+        revoked = response.raise_for_status().json()["token"]
         with EtcdClient(cluster.members[isolated].client_url, token) as admin:
-            assert admin.call("AuthStatus").enabled  # The member has applied the token after this read.
+            assert admin.call("AuthStatus").enabled  # The member has applied both tokens after this read.
         network.cut(between([isolated], [leader, other]))
+        (await cluster.http.delete(f"{tokens_url}/former", headers=headers)).raise_for_status()
         await eventually(partial(has_no_leader, isolated))
+
+        # The isolated member has missed the revocation, so it accepts the login. That permits only stale reads.
+        with EtcdClient(cluster.members[isolated].client_url) as client:
+            assert client.call("Authenticate", name="former", password=revoked).token == revoked
+        results = await call_methods("former", revoked)
+        served = {name for name, result in results if EXPECTED_ERRORS.get(name, "OK") in result}
+        assert served <= LOCAL_METHODS
 
         # The isolated member knows the token, but not the session that the first login with the password creates.
         for credentials in (("admin", token), ("root", PASSWORD)):
-            results = [line.split(" ", 1) for line in await run("methods", *credentials)]
+            results = await call_methods(*credentials)
             assert [(name, result) for name, result in results if EXPECTED_ERRORS.get(name, "OK") not in result] == []
             assert {name for name, _ in results} > EXPECTED_ERRORS.keys()
         with EtcdClient(cluster.members[leader].client_url, token) as admin:

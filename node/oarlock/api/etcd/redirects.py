@@ -3,7 +3,8 @@
 The client makes up to 100 attempts, and rotates through its endpoints. Whether it makes another attempt depends on the
 method and on the status (`retry.go` and `retry_interceptor.go` in `go.etcd.io/etcd/client/v3`):
 
-* It repeats most reads after `Unavailable`, so they need no special status.
+* It repeats most reads after `Unavailable`, so they need no special status. As with etcd, it also repeats `LeaseGrant`,
+  `LeaseRevoke` and `MoveLeader` after that code, even if their outcome is unknown.
 * It repeats every method after `DeadlineExceeded`. A write gets that code only if it was never proposed (safety rule 8,
   write outcomes). `AuthStatus` and `Leader` get it too, because the client treats them like writes.
 * It also treats `Authenticate` like a write, and calls it before it opens any stream. A watch would end if the last
