@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from pathlib import Path
 from typing import Any
@@ -9,6 +10,7 @@ from typing import Any
 import pytest
 from tests.charts.matrix import FULL, MATRIX
 from tests.charts.rendering import CLUSTER, MONITORING, OPERATOR, ROOT, crds, template
+from tests.support.manual import CURRENT
 from tools.checks import conform
 
 pytestmark = pytest.mark.skipif(not shutil.which("go"), reason="needs Go, to compile kubeconform")
@@ -29,6 +31,28 @@ def test_manifests_conform_to_the_kubernetes_schemas(kubernetes: str) -> None:
     assert len(files) >= 3
     for file in files:
         assert conform.conforms(file.read_text(), kubernetes, crds()) == "", file
+
+
+@pytest.mark.parametrize(("chart", "values"), MATRIX.values(), ids=MATRIX.keys())
+def test_flux_substitution_leaves_the_rendered_charts_unchanged(chart: Path, values: dict[str, Any]) -> None:
+    assert conform.damaged_by_flux(template(chart, "--api-versions", MONITORING, **values)) == []
+
+
+def test_flux_substitution_leaves_the_manifests_and_examples_unchanged() -> None:
+    files = [file for directory in ("manifests", "examples") for file in (ROOT / directory).rglob("*.yaml")]
+    texts = [file.read_text() for file in files] + [
+        block.text for block in CURRENT.blocks() if block.language == "yaml"
+    ]
+    objects = [text for text in texts if re.search(r"^kind: ", text, re.MULTILINE)]
+    assert len(objects) > 6
+    assert conform.damaged_by_flux("\n---\n".join(objects)) == []
+
+
+def test_flux_substitution_damages_unprotected_objects() -> None:
+    dashboard = (ROOT / "manifests/grafana-dashboard.yaml").read_text()
+    (error,) = conform.damaged_by_flux(dashboard.replace("substitute: disabled", "substitute: enabled"))
+    assert "strict mode" in error
+    assert conform.damaged_by_flux("{kind: Pod, metadata: {name: a}, spec: $$}") == ["Pod/a: changed"]
 
 
 def test_monitors_conform_to_the_prometheus_operator_schemas() -> None:

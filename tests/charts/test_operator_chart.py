@@ -216,7 +216,10 @@ def test_the_dashboard_is_a_config_map_that_the_sidecar_finds() -> None:
     """As it is in its file: Grafana's braces are no template."""
     made = render(dashboard__annotations={"grafana_folder": "Raft"})[CONFIG]
     assert made["metadata"]["labels"]["grafana_dashboard"] == "1"
-    assert made["metadata"]["annotations"] == {"grafana_folder": "Raft"}
+    assert made["metadata"]["annotations"] == {
+        "grafana_folder": "Raft",
+        "kustomize.toolkit.fluxcd.io/substitute": "disabled",
+    }
     text = (OPERATOR / "files/dashboards/oarlock.json").read_text()
     assert made["data"] == {"oarlock.json": text.removesuffix("\n")}
     assert CONFIG not in render(dashboard__configMap=False)

@@ -59,6 +59,11 @@ def monitors(manifests: str) -> int:
     return int(done.stdout)
 
 
+def damaged_by_flux(manifests: str) -> list[str]:
+    """Returns a line for each object that Flux's post-build substitution changes, or rejects in strict mode."""
+    return subprocess.check_output([programs() / "substitute"], input=manifests, text=True).splitlines()
+
+
 def schema_of(crd: dict[str, Any]) -> dict[str, Any]:
     """The JSON schema of a CRD's first version; a field that it does not name is an error."""
     schema: dict[str, Any] = _forbid_unknown_fields(crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"])
@@ -76,9 +81,10 @@ def _forbid_unknown_fields(node: Any) -> Any:
 
 
 def programs() -> Path:
-    """The directory with `kubeconform` and `monitors`. Raises CalledProcessError when they cannot be built."""
-    packages = {"kubeconform": "github.com/yannh/kubeconform/cmd/kubeconform", "monitors": "."}
-    return go_build.build(CACHE / f"conform-{go_build.source_key(sorted(SOURCES.iterdir()))}", SOURCES, packages)
+    """Returns the directory with the Go programs. Raises CalledProcessError if they cannot be built."""
+    kubeconform = "github.com/yannh/kubeconform/cmd/kubeconform"
+    packages = {"kubeconform": kubeconform, "monitors": ".", "substitute": "./substitute"}
+    return go_build.build(CACHE / f"conform-{go_build.source_key(sorted(SOURCES.rglob('*.*')))}", SOURCES, packages)
 
 
 def schemas() -> Path:

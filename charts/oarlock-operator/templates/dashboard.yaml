@@ -8,7 +8,9 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-operator.labelsWith" (list .Values.dashboard.labels .) | nindent 4 }}
-  {{- include "oarlock-operator.annotations" (list .Values.dashboard.annotations $) }}
+  {{- /* Flux's post-build substitution would replace Grafana's variables. */}}
+  {{- $annotations := merge (dict "kustomize.toolkit.fluxcd.io/substitute" "disabled") (.Values.dashboard.annotations | default dict) }}
+  {{- include "oarlock-operator.annotations" (list $annotations $) }}
 data:
   oarlock.json: |-
     {{- $dashboard | trimSuffix "\n" | nindent 4 }}

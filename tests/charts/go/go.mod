@@ -6,6 +6,7 @@ go 1.26.0
 tool github.com/yannh/kubeconform/cmd/kubeconform
 
 require (
+	github.com/fluxcd/pkg/envsubst v1.8.0
 	github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring v0.95.1
 	k8s.io/apimachinery v0.37.2
 	sigs.k8s.io/yaml v1.6.0

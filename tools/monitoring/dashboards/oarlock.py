@@ -117,6 +117,8 @@ def config_map(dashboard: str) -> str:
         f"  name: {NAME}",
         "  labels:",
         '    grafana_dashboard: "1"',
+        "  annotations:",
+        "    kustomize.toolkit.fluxcd.io/substitute: disabled  # Flux would replace Grafana's variables.",
         "data:",
         "  oarlock.json: |",
         *(f"    {line}" for line in dashboard.splitlines()),
