@@ -8,6 +8,8 @@ metadata:
   name: oarlock-dashboard
   labels:
     grafana_dashboard: "1"
+  annotations:
+    kustomize.toolkit.fluxcd.io/substitute: disabled  # Flux would replace Grafana's variables.
 data:
   oarlock.json: |
     {
@@ -3503,7 +3505,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "max(oarlock_archive_lag_seconds{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"})",
+           "expr": "max(oarlock_archive_lag_seconds{namespace=\"$namespace\",pod=~\"$cluster-archiver-[^aeiou]+\"})",
            "instant": false,
            "legendFormat": "lag",
            "range": true,
@@ -3562,7 +3564,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "time() - max(oarlock_archive_earliest_timestamp_seconds{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"})",
+           "expr": "time() - max(oarlock_archive_earliest_timestamp_seconds{namespace=\"$namespace\",pod=~\"$cluster-archiver-[^aeiou]+\"})",
            "instant": false,
            "legendFormat": "earliest point",
            "range": true,
@@ -3573,7 +3575,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "time() - max(oarlock_archive_base_timestamp_seconds{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"})",
+           "expr": "time() - max(oarlock_archive_base_timestamp_seconds{namespace=\"$namespace\",pod=~\"$cluster-archiver-[^aeiou]+\"})",
            "instant": false,
            "legendFormat": "newest base",
            "range": true,
@@ -3584,7 +3586,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "time() - max(oarlock_archive_latest_timestamp_seconds{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"})",
+           "expr": "time() - max(oarlock_archive_latest_timestamp_seconds{namespace=\"$namespace\",pod=~\"$cluster-archiver-[^aeiou]+\"})",
            "instant": false,
            "legendFormat": "latest point",
            "range": true,
@@ -3643,7 +3645,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "max(oarlock_archive_gaps{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"})",
+           "expr": "max(oarlock_archive_gaps{namespace=\"$namespace\",pod=~\"$cluster-archiver-[^aeiou]+\"})",
            "instant": false,
            "legendFormat": "gaps",
            "range": true,
@@ -3654,7 +3656,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "sum by (namespace) (rate(oarlock_archive_failures_total{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"}[$__rate_interval]))",
+           "expr": "sum by (namespace) (rate(oarlock_archive_failures_total{namespace=\"$namespace\",pod=~\"$cluster-archiver-[^aeiou]+\"}[$__rate_interval]))",
            "instant": false,
            "interval": "30s",
            "legendFormat": "failures per second",
@@ -3714,7 +3716,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "sum by (namespace) (rate(oarlock_archive_uploaded_bytes_total{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"}[$__rate_interval]))",
+           "expr": "sum by (namespace) (rate(oarlock_archive_uploaded_bytes_total{namespace=\"$namespace\",pod=~\"$cluster-archiver-[^aeiou]+\"}[$__rate_interval]))",
            "instant": false,
            "interval": "30s",
            "legendFormat": "uploaded per second",
@@ -3726,7 +3728,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "max(oarlock_archive_spool_bytes{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"})",
+           "expr": "max(oarlock_archive_spool_bytes{namespace=\"$namespace\",pod=~\"$cluster-archiver-[^aeiou]+\"})",
            "instant": false,
            "legendFormat": "waiting",
            "range": true,

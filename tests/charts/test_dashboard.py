@@ -18,6 +18,7 @@ from grafana_foundation_sdk.models import units
 from tests.charts.rendering import OPERATOR, manifests
 from tests.support import grafana
 from tests.support.in_process_member import running_member
+from tools.monitoring.dashboards.archive import ARCHIVER
 from tools.monitoring.dashboards.oarlock import LEFT_OUT
 
 from oarlock.archive.metrics import ARCHIVER_METRICS
@@ -87,10 +88,18 @@ def test_panel_has_a_unit_legend_description_and_data_source(panel: dict) -> Non
 def test_queries_select_only_the_chosen_cluster(query: grafana.Query) -> None:
     for metric, selected in re.findall(r"\b((?:oarlock|process)_\w+)(?:\{([^}]*)\})?", query.expression):
         members = 'pod=~"$cluster-[0-9]+"' if query in FIRST_SCREEN else 'pod=~"$pod"'
-        members = 'pod=~"$cluster-archiver-.+"' if query.of_archiver else members
+        members = 'pod=~"$cluster-archiver-[^aeiou]+"' if query.of_archiver else members
         wanted = 'raft_cluster="$cluster"' if metric.startswith(grafana.OPERATOR) else members
         is_global = metric in ("oarlock_operator_clusters", "oarlock_operator_log_lines_dropped_total")  # of no cluster
         assert is_global or ('namespace="$namespace"' in selected and wanted in selected), query
+
+
+def test_archive_row_excludes_the_archiver_of_a_cluster_with_a_similar_name() -> None:
+    selector = grafana.replaced(ARCHIVER, {"namespace": "shop", "cluster": "mail"})
+    pattern = selector.partition("pod=~")[2].strip('"')
+    for suffix in ("1", "5d9c7b8f64-x2k4p", "5d9c7b8fx2k4p"):  # Kubernetes truncates the last one for a long name.
+        assert re.fullmatch(pattern, f"mail-archiver-{suffix}")
+        assert not re.fullmatch(pattern, f"mail-archiver-archiver-{suffix}")
 
 
 async def test_every_metric_is_on_a_panel_or_left_out_on_purpose(tmp_path: Path) -> None:

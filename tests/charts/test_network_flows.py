@@ -9,9 +9,11 @@ from tests.operator.builders import NAME, world
 from tests.support.network_policies import open_ports
 
 from oarlock_operator.api.spec import Spec
+from oarlock_operator.archiver.deployment import build_deployment
 from oarlock_operator.backups.job_protocol import JobOrder
 from oarlock_operator.backups.jobs.manifest import build_backup_job, build_restore_job
 from oarlock_operator.backups.observed_state import ObservedBackups, parse_backup
+from oarlock_operator.label_selectors import selects
 from oarlock_operator.resources.network_policy import build_policy
 from oarlock_operator.resources.statefulset import build_template
 
@@ -39,6 +41,16 @@ def test_empty_lists_admit_only_the_pods_of_oarlock() -> None:
         labels = pod["metadata"]["labels"]
         assert open_ports(policy, (namespace, labels)) == ports, labels
         assert not open_ports(policy, ("elsewhere", labels)), labels
+
+
+def test_default_policy_lets_prometheus_reach_the_members_and_the_archiver() -> None:
+    chart = manifests(CLUSTER, release=NAME, archive={"destination": {"s3": {"bucket": "backups"}}})
+    cluster = replace(world().cluster, spec=Spec.model_validate(chart[f"RaftCluster/{NAME}"]["spec"]))
+    policy = build_policy(cluster, "oarlock-system")
+    assert 2381 in open_ports(policy, ("monitoring", {"app.kubernetes.io/name": "prometheus"}))
+    archiver = build_deployment(replace(world(), cluster=cluster), "a:1", "", {}, None)["spec"]["template"]
+    assert not selects(policy["spec"]["podSelector"], archiver["metadata"]["labels"])
+    assert "NetworkPolicy" not in {manifest["kind"] for manifest in (chart | manifests(OPERATOR)).values()}
 
 
 def test_chart_rejects_a_misspelled_selector() -> None:

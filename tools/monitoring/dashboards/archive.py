@@ -1,11 +1,13 @@
-"""Defines the dashboard row about the archiver. Its panels are empty for a cluster without `spec.archive`."""
+"""Defines the dashboard row about the archiver. Its panels are empty for a cluster without an archiver."""
 
 from __future__ import annotations
 
 from tools.monitoring.dashboards.kit import Panel, Query, graph
 from tools.monitoring.dashboards.promql import rate
 
-ARCHIVER = 'namespace="$namespace",pod=~"$cluster-archiver-.+"'
+# The name ends with a number on hosts, and with a suffix without vowels on Kubernetes. Excluding vowels keeps out the
+# archiver of another cluster, such as `mail-archiver` beside `mail`.
+ARCHIVER = 'namespace="$namespace",pod=~"$cluster-archiver-[^aeiou]+"'
 
 
 def _gauge(name: str) -> str:
