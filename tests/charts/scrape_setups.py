@@ -15,7 +15,7 @@ from pathlib import Path
 
 import yaml
 from prometheus_client import start_http_server
-from tests.charts.rendering import CLUSTER, OPERATOR, Object, manifests
+from tests.charts.rendering import CLUSTER, OPERATOR, ROOT, Object, manifests
 from tests.e2e.prometheus import Prometheus, serving
 from tests.operator.builders import world
 from tests.support import manual
@@ -30,10 +30,25 @@ from oarlock_operator.state.tls_stage import TlsStage
 
 NAME = "orders"
 MEMBERS = (f"{NAME}-1", f"{NAME}-2", f"{NAME}-3")
-HOSTS, POD_JOB, OPERATOR_CHART, CLUSTER_CHART = "production", "pod-job", "operator-chart", "cluster-chart"
-KUBERNETES = (POD_JOB, OPERATOR_CHART, CLUSTER_CHART)
-NAMESPACES = (HOSTS, *KUBERNETES)
 META = "__meta_kubernetes_"
+
+
+@dataclass(frozen=True)
+class Setup:
+    namespace: str
+    cluster: str = NAME
+    has_archiver: bool = True
+    has_operator: bool = True
+
+
+HOSTS = Setup("production", has_operator=False)
+COMPOSE = Setup("compose", "oarlock", has_archiver=False, has_operator=False)
+POD_JOB = Setup("pod-job")
+OPERATOR_CHART = Setup("operator-chart")
+BOTH_CHARTS = Setup("both-charts")  # The cluster's chart has a PodMonitor too.
+CLUSTER_CHART = Setup("cluster-chart", has_operator=False)  # Prometheus reads only the cluster's namespace.
+KUBERNETES = (POD_JOB, OPERATOR_CHART, BOTH_CHARTS, CLUSTER_CHART)
+SETUPS = (HOSTS, COMPOSE, *KUBERNETES)
 
 
 @dataclass(frozen=True)
@@ -62,11 +77,11 @@ def _documented(heading: str) -> str:
     return block
 
 
-def _host_job(members: Sequence[str], archiver: str) -> Object:
-    addresses = {f"10.0.0.{n}:2381": at for n, at in enumerate(members, 1)} | {"10.0.0.4:2382": archiver}
-    (job,) = yaml.safe_load(_documented("Scrape members on hosts"))["scrape_configs"]
+def _static_job(configuration: str, members: Sequence[str], archiver: str) -> Object:
+    addresses = {"2381": iter(members), "2382": iter([archiver])}
+    (job,) = yaml.safe_load(configuration)["scrape_configs"]
     for group in job["static_configs"]:
-        group["targets"] = [addresses[target] for target in group["targets"]]
+        group["targets"] = [next(addresses[target.partition(":")[2]]) for target in group["targets"]]
     return job | {"scrape_interval": "1s"}
 
 
@@ -98,16 +113,18 @@ def _translate(monitor: Object, namespace: str, pods: Sequence[Pod]) -> Object:
     }
 
 
-def _kubernetes_jobs(namespace: str, members: Sequence[str], archiver: str, operator: str) -> list[Object]:
+def _kubernetes_jobs(setup: Setup, members: Sequence[str], archiver: str, operator: str) -> list[Object]:
     """The first member has `spec.tls.opsPort`, and the others have the default, as during a rolling update."""
+    namespace = setup.namespace
     made = manifests(
         CLUSTER,
         release=NAME,
         namespace=namespace,
         archive={"destination": {"s3": {"bucket": "backups"}}},
-        metrics__podMonitor="Always" if namespace == CLUSTER_CHART else "Never",
+        metrics__podMonitor="Always" if setup in (BOTH_CHARTS, CLUSTER_CHART) else "Never",
     )
-    made |= manifests(OPERATOR, metrics__podMonitor="Always", metrics__serviceMonitor="Always")
+    mode = "Always" if setup.has_operator else "Never"
+    made |= manifests(OPERATOR, metrics__podMonitor=mode, metrics__serviceMonitor=mode)
     spec = made[f"RaftCluster/{NAME}"]["spec"]
     cluster = replace(world().cluster, name=NAME, namespace=namespace, spec=Spec.model_validate(spec))
     encrypted = replace(cluster, spec=Spec.model_validate(spec | {"tls": spec.get("tls", {}) | {"opsPort": True}}))
@@ -123,11 +140,12 @@ def _kubernetes_jobs(namespace: str, members: Sequence[str], archiver: str, oper
             "ns", f"operator-{namespace}", made["Deployment/op-oarlock-operator"]["spec"]["template"], {8080: operator}
         ),
     ]
-    if namespace != POD_JOB:
+    if setup != POD_JOB:
         return [_translate(one, namespace, pods) for one in made.values() if one["kind"].endswith("Monitor")]
     (job,) = yaml.safe_load(_documented("Scrape without the Prometheus Operator"))
     assert job.pop("kubernetes_sd_configs") == [{"role": "pod"}]
-    return [job | {"static_configs": [target for pod in pods for target in pod.targets()]}]
+    targets = [target for pod in pods for target in pod.targets()]
+    return [job | {"job_name": namespace, "static_configs": targets}]  # Compose's job has the documented name.
 
 
 @contextlib.contextmanager
@@ -155,8 +173,9 @@ def _exporting_operator_metrics(namespace: str) -> Iterator[str]:
 def scraping_every_setup(directory: Path, members: Sequence[str], archiver: str) -> Iterator[Prometheus]:
     """`members` has the metrics addresses of `MEMBERS`, which must accept both HTTP and HTTPS."""
     with contextlib.ExitStack() as stack:
-        jobs = [_host_job(members, archiver)]
-        for namespace in KUBERNETES:
-            operator = stack.enter_context(_exporting_operator_metrics(namespace))
-            jobs += _kubernetes_jobs(namespace, members, archiver, operator)
+        static = (_documented("Scrape members on hosts"), (ROOT / "examples/compose/prometheus.yml").read_text())
+        jobs = [_static_job(configuration, members, archiver) for configuration in static]
+        for setup in KUBERNETES:
+            operator = stack.enter_context(_exporting_operator_metrics(setup.namespace))
+            jobs += _kubernetes_jobs(setup, members, archiver, operator)
         yield stack.enter_context(serving(directory, {"global": {"scrape_interval": "1s"}, "scrape_configs": jobs}))
