@@ -14,10 +14,18 @@ Rule = Callable[[web.BaseRequest], tuple[int, str, str] | None]
 
 
 @contextlib.asynccontextmanager
-async def proxying(upstream: str, rule: Rule, *, old_listings: bool = False) -> AsyncIterator[str]:
+async def proxying(
+    upstream: str,
+    rule: Rule,
+    *,
+    old_listings: bool = False,
+    loses: Callable[[web.BaseRequest], bool] = lambda _: False,
+) -> AsyncIterator[str]:
     """Yields the proxy's URL. The Host header is forwarded unchanged, so signatures stay valid.
 
     With `old_listings`, every listing is the first page and has no continuation token, as in ListObjects version 1.
+    If `loses` returns True, the server has carried out the request, but the connection closes without a response.
+    The proxy also works for Azurite, where a deletion is rejected within a successful batch, as Azure does it.
     """
     first_pages: dict[tuple[str, ...], bytes] = {}
 
@@ -26,9 +34,15 @@ async def proxying(upstream: str, rule: Rule, *, old_listings: bool = False) -> 
         if (rejected := rule(request)) is not None:
             status, code, message = rejected
             document = f"<Error><Code>{code}</Code><Message>{message}</Message></Error>"
+            if request.query.get("comp") == "batch":
+                part = f"HTTP/1.1 {status} {message}\r\nContent-Length: {len(document)}\r\n\r\n{document}"
+                batch = f"--end\r\nContent-Type: application/http\r\nContent-ID: 0\r\n\r\n{part}\r\n--end--"
+                return web.Response(status=202, body=batch.encode(), content_type="multipart/mixed; boundary=end")
             return web.Response(status=status, text=f'<?xml version="1.0" encoding="UTF-8"?>\n{document}')
         sent = httpx.Request(request.method, upstream + request.raw_path, headers=request.raw_headers, content=body)
         response = await http.send(sent)
+        if loses(request):
+            request.transport.abort()
         if old_listings and "list-type" in request.query:
             page = re.sub(rb"<NextContinuationToken>.*?</NextContinuationToken>", b"", response.content)
             listed = (request.query.get("prefix", ""), request.query.get("delimiter", ""))

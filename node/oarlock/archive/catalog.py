@@ -9,7 +9,17 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import NamedTuple
 
-from oarlock.archive.names import TIME, BaseName, ChunkName, Name, Receipt, parse_annotation, parse_name
+from oarlock.archive.names import (
+    TIME,
+    BaseName,
+    ChunkName,
+    ExpiryMark,
+    Name,
+    Receipt,
+    parse_annotation,
+    parse_expiry_mark,
+    parse_name,
+)
 from oarlock.base.times import format_time
 from oarlock.cluster.revision_jump import MARGIN, PER_SECOND
 from oarlock.object_store.interface import PARTIAL
@@ -71,6 +81,10 @@ class Timeline:
     damaged: Sequence[Name] = ()  # the objects that have a damage mark, or an impossible size
     receipts: Mapping[Name, Sequence[Receipt]] = field(default_factory=dict)  # The keys have no size.
     marked: Sequence[Name] = ()  # the names in the damage marks, without a size
+    expiry_marks: Sequence[ExpiryMark] = ()
+
+    def expiry_mark_of(self, base: BaseName) -> ExpiryMark | None:
+        return max((mark for mark in self.expiry_marks if mark.base == base._replace(size=0)), default=None)
 
     def receipts_of(self, name: Name) -> Sequence[Receipt]:
         return self.receipts.get(name._replace(size=0), ())
@@ -93,13 +107,27 @@ class Timeline:
         return [segment for segment in self.segments if segment.bases]
 
     @property
+    def retained_ranges(self) -> list[Segment]:
+        """The ranges, without the old ones that remain only because their bases could not be deleted."""
+        ranges = self.ranges
+        return [one for one in ranges[:-1] if not self.expiry_mark_of(one.bases[-1])] + ranges[-1:]
+
+    @property
     def objects(self) -> list[Name]:
         return [name for segment in self.segments for names in (segment.bases, segment.chunks) for name in names]
 
     @property
     def gaps(self) -> list[tuple[Point, Point]]:
         """The pairs of points between which nothing can be restored."""
-        ranges, newest = self.ranges, self.segments[-1]
+        return self._gaps_after(self.ranges)
+
+    @property
+    def unexpected_gaps(self) -> list[tuple[Point, Point]]:
+        """The gaps, without those that the retention has left after a base that it could not delete."""
+        return self._gaps_after(self.retained_ranges)
+
+    def _gaps_after(self, ranges: Sequence[Segment]) -> list[tuple[Point, Point]]:
+        newest = self.segments[-1]
         ends = [segment.start for segment in ranges[1:]] + ([] if newest.bases else [newest.end])
         return [(segment.end, end) for segment, end in zip(ranges, ends, strict=False)]
 
@@ -148,6 +176,7 @@ class _Listed:
     names: list[Name] = field(default_factory=list)
     receipts: dict[Name, list[Receipt]] = field(default_factory=dict)
     marked: set[Name] = field(default_factory=set)
+    expiry_marks: list[ExpiryMark] = field(default_factory=list)
     note_path: str = ""
 
     def is_damaged(self, name: Name) -> bool:
@@ -164,7 +193,8 @@ class _Listed:
         damaged: list[Name] = []
         for name in self.names:
             (damaged if self.is_damaged(name) else intact).append(name)
-        return Timeline(timeline, _segments(timeline, intact), self.note_path, damaged, self.receipts, [*self.marked])
+        segments = _segments(timeline, intact)
+        return Timeline(timeline, segments, self.note_path, damaged, self.receipts, [*self.marked], self.expiry_marks)
 
 
 def build_catalog(objects: Iterable[tuple[str, int]]) -> Catalog:
@@ -184,6 +214,8 @@ def build_catalog(objects: Iterable[tuple[str, int]]) -> Catalog:
                 listed.marked.add(name)
             else:
                 listed.receipts.setdefault(name, []).append(receipt)
+        elif expiry_mark := parse_expiry_mark(rest):
+            listed.expiry_marks.append(expiry_mark)
         elif re.fullmatch(rf"note/{TIME}\.txt", rest):
             listed.note_path = max(path, listed.note_path)
         elif rest.startswith(("base/", "log/", "receipt/")) and rest.endswith(PARTIAL):

@@ -7,12 +7,13 @@
     TIMELINE/note/TIME.txt
     TIMELINE/receipt/OBJECT.SIZE.STORED.KEY
     TIMELINE/damaged/OBJECT
+    TIMELINE/expired/OBJECT.INDEX.MILLISECONDS
 
 A name has everything that listing, retention and a restarted archiver need, because they cannot decrypt an object.
 DIGEST is the first half of the SHA-256 of the uncompressed content. An encrypted object also ends with `.age`.
 
 Receipts and damage marks are empty. OBJECT is the path of the base or chunk that they describe. Release 0.4.0 ignores
-them, and its objects have no receipts.
+them, and its objects have no receipts. An expiry mark is empty and ignored too: see `ExpiryMark`.
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ TIME = r"\d{8}T\d{6}\.\d{3}Z"
 _END = rf"(\d+)-({TIME})-([0-9a-f]{{{DIGEST_CHARACTERS}}})\.zst(\.age)?"
 _BASE = re.compile(rf"base/(\d+)-{_END}")
 _CHUNK = re.compile(rf"log/(\d+)-(\d+)-(\d+)\.(\d+)-{_END}")
+_EXPIRY_MARK = re.compile(r"expired/(.+)\.(\d+)\.(\d+)")
 _RECEIPT = re.compile(r"receipt/(.+)\.(\d+)\.([0-9a-f]+)\.([0-9a-f]+)")
 
 
@@ -81,6 +83,7 @@ class ChunkName(NamedTuple):
 
 
 Name = BaseName | ChunkName
+Position = tuple[int, int]  # the last index and the time of an object
 
 
 class Receipt(NamedTuple):
@@ -92,6 +95,23 @@ class Receipt(NamedTuple):
 
     def path_for(self, name: Name) -> str:
         return f"receipt/{name.path}.{self.size}.{self.digest}.{self.key}"
+
+
+class ExpiryMark(NamedTuple):
+    """Records that an expired base could not be deleted, and that the retention keeps its log only up to `end`."""
+
+    base: BaseName  # without a size
+    end: Position
+
+    @property
+    def path(self) -> str:
+        return f"expired/{self.base.path}.{self.end[0]}.{self.end[1]}"
+
+
+def parse_expiry_mark(path: str) -> ExpiryMark | None:
+    if (match := _EXPIRY_MARK.fullmatch(path)) and isinstance(base := parse_name(match[1], 0), BaseName):
+        return ExpiryMark(base, (int(match[2]), int(match[3])))
+    return None
 
 
 def fingerprint(recipients: Iterable[str]) -> str:

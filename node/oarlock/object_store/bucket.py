@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import atexit
 import copy
+import hashlib
 import html
+import random
 import re
 import sys
 import threading
@@ -26,6 +28,7 @@ from oarlock.object_store.interface import (
     ChecksumsRejected,
     ObjectExists,
     StoreError,
+    StoreUnavailable,
 )
 from oarlock.object_store.s3_client import BucketSettings, create_s3_client
 
@@ -34,10 +37,12 @@ PAGE_KEYS = 1000  # the number of keys in a full page of an S3 listing
 ABORT_SECONDS = 20.0  # less than the grace period of the Job's Pod
 EXIT_SECONDS = 5.0
 MAX_ERROR_CHARACTERS = 500
+DELETE_RETRY_SECONDS = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4, 12.8)
 _CHECKSUMS: dict[str, Any] = {"checksum_algorithm": "SHA256"}
 _NO_RETRIES: dict[str, Any] = {"retry_config": {"max_retries": 0}}
 # A proxy's error page can repeat a URL with its SAS signature. The other parts change at each attempt.
 _OMITTED = re.compile(r"""sig(=|%3D)[^&\s"'<]+|\nRequestId:[^<]*| in [\d.]+[mµ]?s(, after \d+ retries[^-]*)?(?= - )""")
+_BATCH_PART = re.compile(r"Bulk delete request failed for key .*?: (.*) \(code: (\d{3})\)", re.DOTALL)
 _AZURE_DENIAL = "Check the account's name and firewall, and the key, or the SAS token's expiry and permissions."
 _AZURE_MESSAGES = {  # Azure's own messages for these codes name no likely cause.
     "AuthenticationFailed": _AZURE_DENIAL,
@@ -113,6 +118,9 @@ class Bucket:
 
         The obstore library aborts an upload only if the iterator that supplies the data raises an error. To abort the
         upload when this call is canceled, the method therefore makes the iterator raise an error.
+
+        If the response to the last request is lost, obstore repeats that request. The store may reject the repetition,
+        because the upload is already complete.
         """
         part, source = max(PART_BYTES, -(-size // MAX_PARTS)), _Interruptible(chunks)
         upload = asyncio.ensure_future(
@@ -129,8 +137,22 @@ class Bucket:
                 await asyncio.wait_for(upload, ABORT_SECONDS)
             raise
         except (BaseError, OSError) as error:
+            if source.is_exhausted and await self._holds(name, source.size, source.digest.digest()):
+                return
             self._check_checksums(error)
             raise self._convert_error(error) from None
+
+    async def _holds(self, name: str, size: int, sha256: bytes) -> bool:
+        """Returns True only if the object can be read, and has exactly this content."""
+        digest = hashlib.sha256()
+        try:
+            if await self.size(name) != size:
+                return False
+            async for part in self.read(name, size):
+                await asyncio.to_thread(digest.update, part)
+        except StoreError:
+            return False
+        return digest.digest() == sha256
 
     def _check_checksums(self, error: Exception) -> None:
         """Raises ChecksumsRejected if the error suggests that the store does not support checksums.
@@ -144,10 +166,19 @@ class Bucket:
     async def create(self, name: str, data: bytes) -> None:
         """Creates an object.
 
-        It first checks whether the object exists, because some stores reject or ignore conditional writes.
+        It first checks whether the object exists, because some stores reject or ignore conditional writes. After a
+        lost response, the object with which a repeated request conflicts may be the result of the first request.
         """
         if await self.size(name) is not None:
             raise ObjectExists(f"{self.location}/{name} already exists")
+        try:
+            await self._create(name, data)
+        except (ObjectExists, StoreUnavailable):
+            digest = await asyncio.to_thread(hashlib.sha256, data)
+            if not await self._holds(name, len(data), digest.digest()):
+                raise
+
+    async def _create(self, name: str, data: bytes) -> None:
         try:
             try:
                 await self._put(name, data, "create" if self._features.conditional_writes else "overwrite")
@@ -254,22 +285,34 @@ class Bucket:
             )
 
     async def delete(self, name: str) -> None:
-        try:
-            await obstore.delete_async(self._store, self._key(name))
-        except (BaseError, OSError) as error:
-            if not _parse_error(error).no_such_object:
-                raise self._convert_error(error) from None
+        """In Azure, obstore sends a deletion as a batch of one, and does not retry a part of a successful batch."""
+        for seconds in (*DELETE_RETRY_SECONDS, None):
+            try:
+                await obstore.delete_async(self._store, self._key(name))
+                return
+            except (BaseError, OSError) as error:
+                parsed = _parse_error(error)
+                if parsed.no_such_object:
+                    return
+                if seconds is None or not (parsed.is_batch_part and parsed.is_transient):
+                    raise self._convert_error(error) from None
+            await asyncio.sleep(seconds * random.uniform(0.5, 1.5))
 
     def _convert_error(self, error: Exception) -> StoreError:
-        return StoreError(f"{self.location}: {_parse_error(error)}")
+        parsed = _parse_error(error)
+        return (StoreUnavailable if parsed.is_transient else StoreError)(f"{self.location}: {parsed}")
 
 
 class _Interruptible:
-    """An iterator over chunks that fails as soon as it is interrupted, even while it waits for the next chunk."""
+    """An iterator over chunks that fails as soon as it is interrupted, even while it waits for the next chunk.
+
+    It records the size and the digest of the chunks that it has yielded.
+    """
 
     def __init__(self, chunks: AsyncIterator[bytes]):
         self._chunks, self._interrupted = chunks, False
         self._reading: asyncio.Future[bytes] | None = None
+        self.size, self.digest, self.is_exhausted = 0, hashlib.sha256(), False
 
     def interrupt(self) -> None:
         self._interrupted = True
@@ -281,11 +324,21 @@ class _Interruptible:
 
     async def __anext__(self) -> bytes:
         if not self._interrupted:
-            self._reading = asyncio.ensure_future(anext(self._chunks))
+            self._reading = asyncio.ensure_future(self._read())
             await asyncio.wait([self._reading])
             if not self._reading.cancelled():
                 return self._reading.result()
         raise StoreError("the upload was interrupted")
+
+    async def _read(self) -> bytes:
+        try:
+            chunk = await anext(self._chunks)
+        except StopAsyncIteration:
+            self.is_exhausted = True
+            raise
+        await asyncio.to_thread(self.digest.update, chunk)
+        self.size += len(chunk)
+        return chunk
 
 
 @dataclass(frozen=True, slots=True)
@@ -296,8 +349,11 @@ class BucketError:
     code: str
     message: str
     method: str = ""
+    is_batch_part: bool = False  # Azure deletes in batches. obstore keeps only the status and the text of a part.
 
     def __str__(self) -> str:
+        if self.is_batch_part:
+            return f"{self.method} failed (HTTP {self.status}): {self.message}"
         if not self.code:
             return self.message
         request = f"{self.method} failed with " if self.method else ""
@@ -309,13 +365,12 @@ class BucketError:
         """True if this error means that the object is missing.
 
         The HTTP status 404 alone is not enough, because a missing bucket also causes a 404. Some servers also return
-        404 for an unknown access key ID, and so can the service that issues tokens. Azure deletes in batches, of whose
-        errors obstore keeps only the text.
+        404 for an unknown access key ID, and so can the service that issues tokens.
         """
         if "token request" in self.message:
             return False
-        if self.message.endswith("The specified blob does not exist. (code: 404)"):
-            return True
+        if self.is_batch_part:
+            return self.status == 404 and self.message.endswith("The specified blob does not exist.")
         return self.status == 404 and self.code in ("", "NoSuchKey", "NotFound", "BlobNotFound")
 
     @property
@@ -335,6 +390,8 @@ class BucketError:
 def _parse_error(error: Exception) -> BucketError:
     """Parses the text of obstore's exceptions, which have no structured fields."""
     text, _, debug = _OMITTED.sub("", str(error) or type(error).__name__).partition("\n\nDebug source:")
+    if part := _BATCH_PART.search(text):
+        return BucketError(int(part[2]), "", part[1], "DELETE", is_batch_part=True)
     status = _find_first_match(r"status code: (\d{3})", text)
     code = _find_first_match(r"<Code>(.*?)</Code>", text)
     message = html.unescape(_find_first_match(r"<Message>(.*?)</Message>", text))

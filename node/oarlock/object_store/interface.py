@@ -2,6 +2,7 @@
 
 Invariants:
 * An object appears under its final name only when it is complete and durable.
+* An upload whose response is lost succeeds only if the stored object has the bytes that were written.
 * Only `replace` overwrites an existing object.
 * Data is streamed, so a snapshot is never held in memory in full.
 """
@@ -21,6 +22,10 @@ class StoreError(Exception):
 
 class ObjectExists(StoreError):
     """The store has confirmed that it holds an object with this name."""
+
+
+class StoreUnavailable(StoreError):
+    """The store did not respond, or was still busy after the retries. The request may have had its effect."""
 
 
 class NoCredentials(StoreError):

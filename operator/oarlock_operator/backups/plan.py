@@ -23,6 +23,7 @@ from ..api.backup import BackupOptions, BackupSpec
 from ..api.base import Manifest
 from ..api.common_metadata import with_common
 from ..state.tls_stage import TlsStage
+from ..status import kstatus
 from . import ownership, recorded_spec
 from .job_protocol import NOT_OWNER, BackupOwner, JobOrder, MemberAddress, format_location
 from .jobs.manifest import FINISHED_TTL_SECONDS, build_backup_job
@@ -156,7 +157,9 @@ def plan_job(view: ObservedBackups, desired: Manifest) -> BackupStep | None:
 def find_queued_backups(view: ObservedBackups) -> set[str]:
     """Returns the UIDs of the RaftBackups whose `find` or `delete` Job must wait before it can start.
 
-    At most `CONCURRENT_JOBS` such Jobs run for each destination. Newer RaftBackups get their Jobs first.
+    At most `CONCURRENT_JOBS` such Jobs run for each destination. Lookups come first, and start with the newest
+    RaftBackup. Deletions start in the order of their waiting time, so that the retries for locked backups cannot take
+    every slot.
     """
     running: Counter[str] = Counter()
     waiting = []
@@ -171,11 +174,18 @@ def find_queued_backups(view: ObservedBackups) -> set[str]:
         ):
             waiting.append(backup)
     later = set()
-    for backup in sorted(waiting, key=lambda other_backup: other_backup.at or other_backup.created, reverse=True):
+    for backup in sorted(waiting, key=_rank_in_queue):
         running[format_location(backup.spec.destination)] += 1
         if running[format_location(backup.spec.destination)] > CONCURRENT_JOBS:
             later.add(backup.uid)
     return later
+
+
+def _rank_in_queue(backup: Backup) -> tuple[bool, str, float]:
+    """The condition `Removed` becomes Unknown when a deletion starts to wait, and again before each of its retries."""
+    removed = kstatus.find_condition(backup.status.conditions, "Removed")
+    waits_since = removed.last_transition_time if removed is not None else ""
+    return backup.deleting, waits_since, -(backup.at or backup.created).timestamp()
 
 
 def delete_leftovers(view: ObservedBackups, now: datetime) -> Iterator[BackupStep]:

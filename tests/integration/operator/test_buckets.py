@@ -303,3 +303,21 @@ async def test_a_listing_that_an_old_store_cuts_short_is_an_error(s3: server.Ser
 async def test_a_control_character_in_a_key_is_reported(s3: server.Server, bucket: str, name: str) -> None:
     with pytest.raises(StoreError, match=f"{name} contains a line break"):
         await opened(s3, bucket, {**s3.environment, name: "first\nsecond"}).names()
+
+
+@pytest.mark.parametrize("locked", [MANIFEST, "a.snapshot"])
+async def test_a_locked_file_protects_the_others_only_if_it_is_the_manifest(
+    s3: server.Server, bucket: str, locked: str
+) -> None:
+    def rule(request: web.BaseRequest) -> tuple[int, str, str] | None:
+        return (403, "AccessDenied", "Locked.") if request.method == "DELETE" and locked in request.path else None
+
+    async with proxying(s3.url, rule) as url:
+        kept = opened(s3, bucket, endpoint=url)
+        await taken(kept)
+        await kept.create("a.snapshot", b"leftover")
+        await kept.create("z.snapshot", b"leftover")
+        before = await kept.names()
+        with pytest.raises(StoreError, match="Locked"):
+            await stored_backups.delete_backup(ORDER, kept)
+        assert await kept.names() == (before if locked == MANIFEST else [locked])

@@ -10,12 +10,15 @@ import pytest
 
 from oarlock.archive.formats import compress
 from oarlock.archive.names import BaseName, ChunkName
+from oarlock.archive.objects import load_catalog
 from oarlock.archive.writing import maintenance
+from oarlock.archive.writing.bases import store_base
 from oarlock.archive.writing.members import Download, Members
 from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.archive.writing.state import ArchiverState, now_ms
 from oarlock.errors import CallError
 from oarlock.object_store.folder import Folder
+from oarlock.object_store.interface import StoreError
 
 DAY_MS = 86_400_000
 DIGEST = compress(io.BytesIO(b"content that nobody replays"), _stored := io.BytesIO())
@@ -153,3 +156,44 @@ async def test_download_that_differs_from_the_members_digest_is_not_stored(scene
     assert not list(scene.root.glob("main/base/*"))
     scene.announced_digest = DIGEST + "f" * 32
     await until(lambda: list(scene.root.glob("main/base/*")))
+
+
+@pytest.fixture
+def locked_bases(monkeypatch):
+    """The start of the names of the bases that cannot be deleted."""
+    starts, delete = [], Folder.delete
+
+    async def delete_unless_locked(self, name):
+        if self.location.endswith("/base") and name.startswith(tuple(starts)):
+            raise StoreError("the blob has snapshots")
+        await delete(self, name)
+
+    monkeypatch.setattr(Folder, "delete", delete_unless_locked)
+    return starts
+
+
+async def test_a_locked_base_is_named_and_causes_no_gap_alert(scene, locked_bases):
+    for last in range(1, 6):
+        time_ms = scene.wall_ms - (7 - last) * DAY_MS
+        scene.store("main", ChunkName(last - 1, last, 1, (last - 1) * DAY_MS, last, time_ms, DIGEST, False))
+    locked, *_ = [
+        scene.store("main", BaseName(n, n, scene.wall_ms - (8 - n) * DAY_MS, DIGEST, False)) for n in (0, 1, 4)
+    ]
+    locked_bases.append(locked.name)
+    scene.maintenance.on_uploaded(*scene.chunk())
+    await until(lambda: scene.state.problems)
+    status = scene.state.status()
+    assert (status.problem, status.gaps, scene.state.earliest_ms) == ("PruneFailed", 0, scene.wall_ms - 4 * DAY_MS)
+    assert locked.name in status.message
+    assert sorted(int(path.name[17:33]) for path in scene.root.glob("main/log/*")) == [1, 4, 5, 9]
+
+
+async def test_a_wrong_base_that_cannot_be_deleted_does_not_count(tmp_path, locked_bases):
+    locked_bases.append("")
+    scene, base = Scene(tmp_path), BaseName(9, 9, now_ms(), DIGEST, False, len(CONTENT))
+    scene.chunk()
+    scene.store("main", base).write_bytes(CONTENT[::-1])
+    (source := tmp_path / "base").write_bytes(CONTENT)
+    with pytest.raises(StoreError, match="does not match"):
+        await store_base(store := Folder(scene.root, "archive"), "main", base, source, "")
+    assert not (await load_catalog(store)).ranges

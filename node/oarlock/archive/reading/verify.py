@@ -33,7 +33,8 @@ def verify(reader: Reader, catalog: Catalog, *, only_latest: bool) -> Verificati
         return result
     for timeline in catalog.timelines:
         result.problems += [f"{timeline.name}/{name.path} is damaged" for name in timeline.damaged]
-        result.problems += [f"{timeline.name} has a gap between {start} and {end}" for start, end in timeline.gaps]
+        gaps = timeline.unexpected_gaps
+        result.problems += [f"{timeline.name} has a gap between {start} and {end}" for start, end in gaps]
         if not timeline.ranges:
             result.problems.append(f"{timeline.name} has no base")
         for segment in timeline.ranges:

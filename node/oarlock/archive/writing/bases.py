@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from oarlock.archive.errors import ArchiveError
-from oarlock.archive.names import BaseName, Receipt, parse_name
+from oarlock.archive.names import BaseName, Receipt, mark_path, parse_name
 from oarlock.archive.objects import create_object, locate
 from oarlock.archive.writing.members import Members
 from oarlock.archive.writing.read_back import compute_digest
@@ -70,7 +70,10 @@ async def store_base(store: BackupStore, timeline: str, base: BaseName, path: Pa
     if await directory.size(name) is None:
         await directory.write(name, local.read(path.name, base.size), base.size)
     if await directory.size(name) != base.size or not await _equals_file(directory.read(name, base.size), path):
-        await directory.delete(name)
+        try:
+            await directory.delete(name)
+        except StoreError:  # Without a mark, the object would count as a base, and let the older bases expire.
+            await create_object(store, f"{timeline}/{mark_path(base)}", b"")
         raise StoreError(f"{directory.location}/{name} does not match the data that was written")
 
 

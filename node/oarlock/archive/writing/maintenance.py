@@ -122,7 +122,7 @@ class Maintenance:
     async def _observe(self, timeline: Timeline, listed_after: int) -> None:
         """Updates the status from a listing, which began after the entry `listed_after` had been uploaded."""
         readable = await asyncio.to_thread(timeline.readable_with, self._settings.key)
-        state, gaps = self._state, timeline.gaps
+        state, gaps = self._state, timeline.unexpected_gaps
         if self._uploaded is not None and timeline.name != state.timeline:
             return  # The timeline has changed in the meantime, and another round is due.
         is_new_gap = timeline.name == state.timeline and len(gaps) > state.gaps
@@ -138,7 +138,7 @@ class Maintenance:
         state.is_restorable = bool(newest.bases) and newest.last >= max(self._unbroken_after, listed_after)
         state.why_unrestorable = MISSING_LOG
         uploaded_ms = self._uploaded.time_ms if self._uploaded is not None and state.is_restorable else 0
-        state.earliest_ms, state.base_ms = timeline.ranges[0].start.time_ms, self._base.time_ms
+        state.earliest_ms, state.base_ms = timeline.retained_ranges[0].start.time_ms, self._base.time_ms
         end_ms = ranges[-1].end.time_ms
         state.latest_ms = uploaded_ms if uploaded_ms and end_ms > now_ms() + MAX_SKEW_MS else max(end_ms, uploaded_ms)
         state.protect(state.latest_ms)
@@ -240,12 +240,16 @@ class Maintenance:
         """Takes the timeline and the time of a chunk."""
         catalog = without_other_writers(catalog, timeline, time_ms)
         try:
-            if deleted := await prune(self._store, catalog, timeline, time_ms, self._settings):
+            deleted, failure = await prune(self._store, catalog, timeline, time_ms, self._settings)
+            if deleted:
                 log.info("archive_pruned", objects=deleted)
                 await self._survey()
-            self._state.resolve("PruneFailed")
         except StoreError as error:
-            self._state.report("PruneFailed", str(error))
+            failure = str(error)
+        if failure:
+            self._state.report("PruneFailed", failure)
+        else:
+            self._state.resolve("PruneFailed")
 
     def _seconds_until_base(self) -> float:
         if not self._state.is_restorable or self._bytes_until_base < 0 or self._is_base_requested():

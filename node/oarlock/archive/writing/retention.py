@@ -2,21 +2,28 @@
 
 Bases are deleted before their logs, so an interruption never leaves a base whose log has a gap. An object
 expires only if both its date and the log after it show its age, so no clock step expires it (safety rule 54, archives).
+
+A base that cannot be deleted keeps its log up to the next base, and the later log expires as usual. The base first gets
+an expiry mark, so that the missing log is not reported as a fault. Receipts and marks are deleted after their objects.
 """
 
 from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator, Sequence
+from bisect import bisect_right
+from collections.abc import Collection, Iterator, Sequence
+from functools import partial
+from itertools import accumulate
+from typing import NamedTuple
 
 from oarlock.archive.catalog import Catalog, Timeline
-from oarlock.archive.names import TIME, BaseName, ChunkName, Name, compact_time, mark_path
-from oarlock.archive.objects import delete_object
+from oarlock.archive.names import TIME, BaseName, ChunkName, ExpiryMark, Name, Position, compact_time, mark_path
+from oarlock.archive.objects import create_object, delete_object
 from oarlock.archive.writing.settings import ArchiverSettings
-from oarlock.object_store.interface import BackupStore
+from oarlock.object_store.deletion import delete_each
+from oarlock.object_store.interface import BackupStore, StoreError
 
-CONCURRENT_DELETES = 16
 ABANDONED_MS = 86_400_000  # the age at which an unfinished file or a timeline belongs to no running archiver
 
 
@@ -72,33 +79,59 @@ def expired(
     return bases[:number], [chunk for chunk in chunks[:-1] if (chunk.last, chunk.time_ms) < kept]
 
 
-def expired_remains(timeline: Timeline, expired_names: Sequence[Name]) -> list[str]:
-    """Returns the damaged objects, damage marks and receipts that are not newer than an expired object."""
-    limit = max(((name.last, name.time_ms) for name in expired_names), default=(-1, 0))
-    remains = [
-        *((name, name.path) for name in timeline.damaged),
+def expiry_mark_for(timeline: Timeline, base: BaseName) -> ExpiryMark:
+    """Returns the base's mark, or a new one. The end is recorded, because it would advance as later bases expire."""
+    segment = next(segment for segment in timeline.ranges if base in segment.bases)
+    following = segment.bases[segment.bases.index(base) + 1 :]
+    end = _position(following[0]) if following else (segment.last, segment.end.time_ms + 1)
+    return timeline.expiry_mark_of(base) or ExpiryMark(base._replace(size=0), end)
+
+
+def unneeded_chunks(old_chunks: Sequence[ChunkName], marks: Sequence[ExpiryMark]) -> list[ChunkName]:
+    """Omits the log that the marked bases keep, including the chunk that contains its end. `marks` are sorted."""
+    starts = [_position(mark.base) for mark in marks]
+    ends = list(accumulate((mark.end for mark in marks), max))
+
+    def is_needed(chunk: ChunkName) -> bool:
+        earlier = bisect_right(starts, _position(chunk))
+        return earlier > 0 and (_position(chunk) < ends[earlier - 1] or chunk.after < ends[earlier - 1][0])
+
+    return [chunk for chunk in old_chunks if not is_needed(chunk)]
+
+
+def expired_annotations(timeline: Timeline, limit: Position, deleted: Collection[str]) -> list[str]:
+    """Returns the receipts and marks up to `limit` whose objects no longer exist. `deleted` contains paths."""
+    annotations: list[tuple[Name, str]] = [
         *((name, mark_path(name)) for name in timeline.marked),
+        *((mark.base, mark.path) for mark in timeline.expiry_marks),
         *((name, receipt.path_for(name)) for name, receipts in timeline.receipts.items() for receipt in receipts),
     ]
-    return [path for name, path in remains if (name.last, name.time_ms) <= limit]
+    existing = {name.path for name in (*timeline.objects, *timeline.damaged) if _position(name) <= limit}
+    existing.difference_update(deleted)
+    return [path for name, path in annotations if _position(name) <= limit and name.path not in existing]
+
+
+def _position(name: Name) -> Position:
+    return name.last, name.time_ms
+
+
+class Pruned(NamedTuple):
+    deleted: int  # the number of objects
+    failure: str  # why an expired object remains, or an empty string
 
 
 async def prune(
     store: BackupStore, catalog: Catalog, own_timeline: str, now_ms: int, settings: ArchiverSettings
-) -> int:
-    """Returns the number of deleted objects. Raises StoreError."""
-    bases, others = [], [path for path in catalog.partial_files if _is_older(path, now_ms - ABANDONED_MS)]
-    remains: list[str] = []
+) -> Pruned:
+    """Deletes as many expired objects as possible. Raises StoreUnavailable."""
+    pruner = _Pruner(store)
     own_chunks = own.chunks if (own := catalog.timeline(own_timeline)) else []
     for timeline in catalog.timelines:
         old_bases, old_chunks = await asyncio.to_thread(expired, timeline, own_chunks, now_ms, settings)
-        bases += [f"{timeline.name}/{base.path}" for base in old_bases]
-        others += [f"{timeline.name}/{chunk.path}" for chunk in old_chunks]
-        paths = await asyncio.to_thread(expired_remains, timeline, [*old_bases, *old_chunks])
-        remains += [f"{timeline.name}/{path}" for path in paths]
-    for paths in (bases, others, remains):
-        await _delete_all(store, paths)
-    return len(bases) + len(others) + len(remains)
+        if old_bases or old_chunks:
+            await pruner.prune_timeline(timeline, old_bases, old_chunks)
+    await pruner.delete("", [path for path in catalog.partial_files if _is_older(path, now_ms - ABANDONED_MS)])
+    return pruner.result()
 
 
 def _is_older(path: str, time_ms: int) -> bool:
@@ -106,6 +139,46 @@ def _is_older(path: str, time_ms: int) -> bool:
     return match is not None and match[0] < compact_time(time_ms)
 
 
-async def _delete_all(store: BackupStore, paths: Sequence[str]) -> None:
-    for start in range(0, len(paths), CONCURRENT_DELETES):
-        await asyncio.gather(*(delete_object(store, path) for path in paths[start : start + CONCURRENT_DELETES]))
+class _Pruner:
+    """Carries out one round of deletions, and collects its failures."""
+
+    def __init__(self, store: BackupStore) -> None:
+        self._store, self._deleted = store, 0
+        self._failures: dict[str, StoreError] = {}
+
+    def result(self) -> Pruned:
+        if not self._failures:
+            return Pruned(self._deleted, "")
+        path, error = next(iter(self._failures.items()))
+        others = f" and {len(self._failures) - 1} more" if len(self._failures) > 1 else ""
+        return Pruned(self._deleted, f"the expired object {path}{others} could not be deleted: {error}")
+
+    async def delete(self, prefix: str, paths: Sequence[str]) -> set[str]:
+        """Returns the paths that were deleted."""
+        failures = await delete_each(partial(delete_object, self._store), [prefix + path for path in paths])
+        self._failures |= failures
+        self._deleted += len(paths) - len(failures)
+        return {path for path in paths if prefix + path not in failures}
+
+    async def prune_timeline(self, timeline: Timeline, bases: list[BaseName], chunks: list[ChunkName]) -> None:
+        prefix, limit = f"{timeline.name}/", max(map(_position, [*bases, *chunks]))
+        deleted = await self.delete(prefix, [base.path for base in bases])
+        if stuck := [base for base in bases if base.path not in deleted]:
+            marks = await asyncio.to_thread(lambda: [expiry_mark_for(timeline, base) for base in stuck])
+            chunks = await self._store_marks(timeline, marks, await asyncio.to_thread(unneeded_chunks, chunks, marks))
+        names = [*chunks, *(name for name in timeline.damaged if _position(name) <= limit)]
+        deleted |= await self.delete(prefix, await asyncio.to_thread(lambda: [name.path for name in names]))
+        await self.delete(prefix, await asyncio.to_thread(expired_annotations, timeline, limit, deleted))
+
+    async def _store_marks(
+        self, timeline: Timeline, marks: Sequence[ExpiryMark], chunks: list[ChunkName]
+    ) -> list[ChunkName]:
+        """Marks the bases that precede one of the chunks. Returns the chunks that may then be deleted."""
+        last = max(map(_position, chunks), default=(-1, 0))
+        for mark in marks:
+            if _position(mark.base) <= last and mark not in timeline.expiry_marks:
+                try:
+                    await create_object(self._store, f"{timeline.name}/{mark.path}", b"")
+                except StoreError:  # The failure to delete the base is reported, and the next round tries again.
+                    return [chunk for chunk in chunks if _position(chunk) < _position(mark.base)]
+        return chunks

@@ -14,6 +14,7 @@ import secrets
 
 from pydantic import ValidationError
 
+from oarlock.object_store.deletion import delete_each
 from oarlock.object_store.interface import BackupStore, StoreError
 
 from ..job_protocol import MANIFEST, NOT_OWNER, BackupManifest, BackupOwner, JobOrder, JobOutcome
@@ -87,6 +88,7 @@ async def delete_backup(order: JobOrder, store: BackupStore) -> None:
     """Deletes a backup. Raises AttemptFailed or StoreError.
 
     The manifest is deleted first, so that an interrupted deletion leaves nothing that looks like a complete backup.
+    If the manifest cannot be deleted, the backup stays complete. Any other such file does not protect the rest.
     """
     try:
         if (backup_manifest := await find_manifest(store)) is not None:
@@ -94,8 +96,11 @@ async def delete_backup(order: JobOrder, store: BackupStore) -> None:
     except StoreError:  # The manifest may be archived. The snapshot's name also identifies the owner.
         if not _select_snapshots(await store.names()):
             raise
-    for name in sorted(await list_own_files(order, store), key=lambda name: name != MANIFEST):
-        await store.delete(name)
+    names = await list_own_files(order, store)
+    if MANIFEST in names:
+        await store.delete(MANIFEST)
+    if failures := await delete_each(store.delete, [name for name in names if name != MANIFEST]):
+        raise next(iter(failures.values()))
 
 
 async def find_backup(order: JobOrder, store: BackupStore) -> JobOutcome:
