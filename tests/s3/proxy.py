@@ -47,6 +47,7 @@ async def proxying(
             page = re.sub(rb"<NextContinuationToken>.*?</NextContinuationToken>", b"", response.content)
             listed = (request.query.get("prefix", ""), request.query.get("delimiter", ""))
             return web.Response(body=first_pages.setdefault(listed, page))
+        response.headers.pop("transfer-encoding", None)  # The body is no longer in chunks.
         return web.Response(status=response.status_code, headers=dict(response.headers), body=response.content)
 
     runner = web.ServerRunner(web.Server(handle))

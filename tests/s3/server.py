@@ -54,6 +54,13 @@ class Server:
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
+    def create_locked_bucket(self, name: str) -> None:
+        """Creates a bucket in which Object Lock protects every version for a day."""
+        self.request("PUT", f"/{name}", x_amz_bucket_object_lock_enabled="true")
+        rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>"
+        lock = f"<ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}"
+        self.request("PUT", f"/{name}?object-lock=", f"<ObjectLockConfiguration>{lock}</ObjectLockConfiguration>")
+
     def user(self, name: str, bucket: str, *actions: str) -> dict[str, str]:
         """Creates the only user of the bucket, permitted these actions, and returns its credentials."""
         account = f"<Account><Access>{name}</Access><Secret>not-a-secret</Secret><Role>user</Role></Account>"

@@ -21,6 +21,7 @@ from oarlock.object_store.urls import open_url
 NUMBERS = itertools.count()
 DATA = random.Random(0).randbytes(PART_BYTES + 1000)
 BUSY = 503, "ServerBusy", "The server is busy."
+UNKNOWN_UPLOAD = 404, "NoSuchUpload", "Unknown."
 
 
 @pytest.fixture(
@@ -75,15 +76,17 @@ async def once(data: bytes) -> AsyncIterator[bytes]:
 
 
 async def test_an_upload_survives_the_loss_of_its_last_response(opened) -> None:
-    async with opened(loses=(lost := First(is_commit))) as store:
+    """Some servers accept the repeated request, so the proxy rejects it, as Azure does and as S3 may."""
+    lost = First(is_commit)
+    async with opened(lambda one: UNKNOWN_UPLOAD if is_commit(one) and lost.count else None, loses=lost) as store:
         await store.write("name", once(DATA), len(DATA))
         assert await read_object(store, "name", len(DATA)) == DATA
-    assert lost.count
+    assert lost.count == 1
 
 
 @pytest.mark.parametrize("other", [None, b"date", b"dat", b"data and more"])
 async def test_a_failed_upload_is_not_mistaken_for_a_different_object(opened, other) -> None:
-    async with opened(lambda request: (404, "NoSuchUpload", "Unknown.") if is_commit(request) else None) as store:
+    async with opened(lambda request: UNKNOWN_UPLOAD if is_commit(request) else None) as store:
         if other:
             await store.create("name", other)
         with pytest.raises(StoreError, match="NoSuchUpload"):
@@ -94,19 +97,16 @@ async def test_an_upload_that_cannot_be_read_back_stays_a_failure(opened) -> Non
     def rule(request):
         if request.method == "GET":
             return 403, "AccessDenied", "Denied."
-        return (404, "NoSuchUpload", "Unknown.") if is_commit(request) and lost.count else None
+        return UNKNOWN_UPLOAD if is_commit(request) and lost.count else None
 
     async with opened(rule, loses=(lost := First(is_commit))) as store:
-        with pytest.raises(StoreError) as raised:
+        with pytest.raises(StoreError, match="NoSuchUpload"):
             await store.write("name", once(b"data"), 4)
-    assert "AccessDenied" not in str(raised.value)
 
 
 @pytest.mark.parametrize("data", [b"", b"data"])
 async def test_a_creation_survives_the_loss_of_its_response(opened, data) -> None:
-    async with opened(
-        loses=(lost := First(lambda one: "If-None-Match" in one.headers))
-    ) as store:
+    async with opened(loses=(lost := First(lambda one: "If-None-Match" in one.headers))) as store:
         for name in ("first", "second"):  # Only the first creation is sent without the library's retries.
             lost.count = 0
             await store.create(name, data)

@@ -72,10 +72,7 @@ def has_checksum(request: web.BaseRequest) -> bool:
 @pytest.mark.usefixtures("bucket")
 async def test_backup_succeeds_in_a_bucket_with_object_lock(s3: server.Server) -> None:
     """Amazon requires a checksum on every part, which the proxy enforces."""
-    s3.request("PUT", "/locked", x_amz_bucket_object_lock_enabled="true")
-    rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>"
-    lock = f"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</ObjectLockConfiguration>"
-    s3.request("PUT", "/locked?object-lock=", lock)
+    s3.create_locked_bucket("locked")
     required = (400, "InvalidRequest", "Content-MD5 OR x-amz-checksum- HTTP header is required")
     async with proxying(s3.url, lambda one: required if one.method == "PUT" and not has_checksum(one) else None) as url:
         with pytest.raises(StoreError, match=r"InvalidRequest \(HTTP 400\): Content-MD5 OR"):
