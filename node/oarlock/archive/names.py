@@ -13,7 +13,7 @@ A name has everything that listing, retention and a restarted archiver need, bec
 DIGEST is the first half of the SHA-256 of the uncompressed content. An encrypted object also ends with `.age`.
 
 Receipts and damage marks are empty. OBJECT is the path of the base or chunk that they describe. Release 0.4.0 ignores
-them, and its objects have no receipts. An expiry mark is empty and ignored too: see `ExpiryMark`.
+them, and its objects have no receipts. Expiry marks are also empty, and releases up to 0.7.0 ignore them.
 """
 
 from __future__ import annotations
