@@ -161,7 +161,7 @@ class _Pruner:
         return {path for path in paths if prefix + path not in failures}
 
     async def prune_timeline(self, timeline: Timeline, bases: list[BaseName], chunks: list[ChunkName]) -> None:
-        prefix, limit = f"{timeline.name}/", max(map(_position, [*bases, *chunks]))
+        prefix, limit = f"{timeline.name}/", max([*map(_position, bases), *map(_position, chunks)])
         deleted = await self.delete(prefix, [base.path for base in bases])
         if stuck := [base for base in bases if base.path not in deleted]:
             marks = await asyncio.to_thread(lambda: [expiry_mark_for(timeline, base) for base in stuck])
