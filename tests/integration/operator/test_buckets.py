@@ -72,10 +72,7 @@ def has_checksum(request: web.BaseRequest) -> bool:
 @pytest.mark.usefixtures("bucket")
 async def test_backup_succeeds_in_a_bucket_with_object_lock(s3: server.Server) -> None:
     """Amazon requires a checksum on every part, which the proxy enforces."""
-    s3.request("PUT", "/locked", x_amz_bucket_object_lock_enabled="true")
-    rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>"
-    lock = f"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</ObjectLockConfiguration>"
-    s3.request("PUT", "/locked?object-lock=", lock)
+    s3.create_locked_bucket("locked")
     required = (400, "InvalidRequest", "Content-MD5 OR x-amz-checksum- HTTP header is required")
     async with proxying(s3.url, lambda one: required if one.method == "PUT" and not has_checksum(one) else None) as url:
         with pytest.raises(StoreError, match=r"InvalidRequest \(HTTP 400\): Content-MD5 OR"):
@@ -303,3 +300,21 @@ async def test_a_listing_that_an_old_store_cuts_short_is_an_error(s3: server.Ser
 async def test_a_control_character_in_a_key_is_reported(s3: server.Server, bucket: str, name: str) -> None:
     with pytest.raises(StoreError, match=f"{name} contains a line break"):
         await opened(s3, bucket, {**s3.environment, name: "first\nsecond"}).names()
+
+
+@pytest.mark.parametrize("locked", [MANIFEST, "a.snapshot"])
+async def test_a_locked_file_protects_the_others_only_if_it_is_the_manifest(
+    s3: server.Server, bucket: str, locked: str
+) -> None:
+    def rule(request: web.BaseRequest) -> tuple[int, str, str] | None:
+        return (403, "AccessDenied", "Locked.") if request.method == "DELETE" and locked in request.path else None
+
+    async with proxying(s3.url, rule) as url:
+        kept = opened(s3, bucket, endpoint=url)
+        await taken(kept)
+        await kept.create("a.snapshot", b"leftover")
+        await kept.create("z.snapshot", b"leftover")
+        before = await kept.names()
+        with pytest.raises(StoreError, match="Locked"):
+            await stored_backups.delete_backup(ORDER, kept)
+        assert await kept.names() == (before if locked == MANIFEST else [locked])
