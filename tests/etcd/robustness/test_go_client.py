@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import subprocess
 from functools import partial
 from pathlib import Path
@@ -66,12 +67,18 @@ async def test_a_write_whose_forward_breaks_is_applied_once(
         async def has_lost_the_leader() -> bool:
             return not (await cluster.status(follower))["leader"]
 
+        async def has_failed_the_call() -> bool:
+            """Until then, the follower would still accept a result that TCP retransmits after the fault."""
+            metrics = (await http.get(f"{cluster.members[follower].ops_url}/metrics")).text
+            return re.search(r'oarlock_etcd_calls_total\{code="(?!OK)\w+",method="[^"]*KV/', metrics) is not None
+
         async with programs.running("client", cluster.members[follower].client_url) as client:
             assert await client.ask("put connected") == "OK"
             network.cut([(leader, follower)], which=WITH_PAYLOAD)
             client.send(f"{command} once")
             await eventually(version)
             await eventually(has_lost_the_leader)
+            await eventually(has_failed_the_call)
             network.heal()
             result = await client.receive()
             await cluster.ready(follower, seconds=PATIENCE_SECONDS)
