@@ -5,10 +5,12 @@ import { showHealth } from "./frame/health.js";
 import { startRouter } from "./frame/router.js";
 import { showSession } from "./frame/sign_in.js";
 import { getJson } from "./lib/api.js";
+import { discardRepeatedInput } from "./lib/changes.js";
 import { byId, replace } from "./lib/dom.js";
 import { requireToken } from "./lib/session.js";
 import { errorNotice } from "./lib/widgets.js";
 
+discardRepeatedInput();
 showConnection(byId("frame-connection"));
 try {
   /** @type {import("./views.js").Settings} */

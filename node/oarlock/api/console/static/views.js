@@ -7,6 +7,7 @@
  *
  * The address of a view is `#/NAME?parameter=value`. If only the parameters change, the frame calls the listener that
  * the view passed to `context.onNavigate`. If there is no listener, the frame closes the view and mounts it again.
+ * After a sign-in, the frame always does that. Data that a module keeps between mounts must use `onTokenChange`.
  */
 
 /**

@@ -7,8 +7,10 @@
 
 import { ApiError, poll } from "../lib/api.js";
 import { arrange, h, update } from "../lib/dom.js";
+import { parseRoute, setInAddress } from "../lib/routes.js";
 import { sleep, successiveSignals } from "../lib/timing.js";
 import { errorNotice, notice, table } from "../lib/widgets.js";
+import { parseKey, showKey } from "./bytes.js";
 
 /** @import { Child } from "../lib/dom.js" */
 
@@ -112,14 +114,25 @@ export function liveTable(label, columns, emptyText) {
  */
 
 /**
- * Creates a live table with buttons for the previous and the next page.
  * @template Start
- * @param {{label: string, columns: Column[], empty: string, signal: AbortSignal}} options
+ * @typedef {{format: (start: Start) => string, parse: (text: string) => Start}} Notation
+ */
+
+/** @type {Notation<import("./bytes.js").Bytes>} */
+export const KEY_NOTATION = { format: showKey, parse: parseKey };
+/** @type {Notation<string>} */
+export const TEXT_NOTATION = { format: String, parse: String };
+
+/**
+ * Creates a live table with buttons for the previous and the next page. With `inAddress`, the address holds the start
+ * of each page up to the current page, so that Back and Reload return to it.
+ * @template Start
+ * @param {{label: string, columns: Column[], empty: string, signal: AbortSignal, inAddress?: Notation<Start>}} options
  * @param {(start: Start | undefined, signal: AbortSignal) => Promise<TablePage<Start>>} read
  */
-export function pagedTable({ label, columns, empty, signal }, read) {
+export function pagedTable({ label, columns, empty, signal, inAddress }, read) {
   /** @type {Start[]} */
-  let starts = [];
+  let starts = inAddress ? parseRoute(location.hash).params.getAll("page").map(inAddress.parse) : [];
   /** @type {TablePage<Start>} */
   let page = { rows: [], next: null };
   let shownStarts = starts;
@@ -140,6 +153,7 @@ export function pagedTable({ label, columns, empty, signal }, read) {
   /** @param {Start[]} wanted */
   function go(wanted) {
     starts = wanted;
+    if (inAddress) setInAddress("page", starts.map(inAddress.format));
     live.refresh();
   }
 
@@ -152,9 +166,12 @@ export function pagedTable({ label, columns, empty, signal }, read) {
     }
     [page, shownStarts] = [found, starts];
     grid.show(page.rows);
+    const focused = document.activeElement;
     previous.disabled = starts.length === 0;
     next.disabled = page.next === null;
     buttons.hidden = previous.disabled && next.disabled;
+    if (focused === next && next.disabled) previous.focus();
+    if (focused === previous && previous.disabled) next.focus();
     update(summary, [!buttons.hidden && `Page ${starts.length + 1}`, page.summary].filter(Boolean).join(" · "));
     return page.waitSeconds;
   });

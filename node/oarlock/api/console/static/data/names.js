@@ -53,13 +53,14 @@ export function keyInput(initial, attributes) {
  * Creates a form that opens a view at a prefix.
  * @param {string} view
  * @param {Bytes} prefix
+ * @param {string} [parameter]
  */
-export function prefixForm(view, prefix) {
+export function prefixForm(view, prefix, parameter = "prefix") {
   const input = keyInput(prefix, { "aria-label": "Prefix", placeholder: "Prefix" });
   /** @param {Event} event */
   function submit(event) {
     event.preventDefault();
-    location.hash = href(view, { prefix: input.value });
+    location.hash = href(view, { [parameter]: input.value });
   }
   return h("form", { class: "data-search", role: "search", onsubmit: submit }, input, h("button", {}, "Go"));
 }

@@ -3,7 +3,7 @@
 import { readUntilDone } from "../lib/api.js";
 import { h, replace } from "../lib/dom.js";
 import { successiveSignals } from "../lib/timing.js";
-import { errorNotice } from "../lib/widgets.js";
+import { errorNotice, notice } from "../lib/widgets.js";
 import { readPermissions } from "./permissions.js";
 
 /** @import { Child } from "../lib/dom.js" */
@@ -36,7 +36,7 @@ export function showPages(root, context, title, render) {
     replace(content);
     try {
       const permissions = await readUntilDone(() => readPermissions(signal), signal, fail);
-      const children = await render({ params, permissions, signal });
+      const children = permissions.isEmpty() ? noPermissions(context) : await render({ params, permissions, signal });
       if (!signal.aborted) replace(content, children);
     } catch (error) {
       if (!signal.aborted) fail(error);
@@ -49,4 +49,16 @@ export function showPages(root, context, title, render) {
     void show(params);
   });
   void show(context.params);
+}
+
+/** @param {Context} context */
+function noPermissions({ settings }) {
+  const options = settings.machine === null ? "--read app/ --write app/" : "--call '*'";
+  return notice(
+    "info",
+    h("strong", {}, "Your token is valid, but has no permissions."),
+    " It can show only the cluster's health. Sign out, and use a token that an administrator creates with a command such as ",
+    h("code", {}, `oarlock token create NAME ${options}`),
+    ".",
+  );
 }

@@ -17,6 +17,10 @@ export class Permissions {
     this.calls = response.call;
   }
 
+  isEmpty() {
+    return !this.admin && [this.read, this.write, this.lock, this.calls].every((list) => list.length === 0);
+  }
+
   /** @param {Bytes} key */
   mayRead(key) {
     return this.admin || this.read.some((prefix) => startsWith(key, prefix));

@@ -5,17 +5,21 @@
  * - An error such as `no_leader` does not reveal what happened to an earlier attempt. That is true even for the page's
  *   first attempt, because a browser repeats a request without notice if a reused connection closes.
  * - A write continues if the user leaves the page. If it then fails, the frame reports the failure.
+ * - A sign-in closes the page, and a closed page starts no write or retry. No write is thus sent with a later token.
  */
 
 import { ApiError, requestText, serverTime } from "../lib/api.js";
 import { byId, h, replace } from "../lib/dom.js";
-import { errorNotice } from "../lib/widgets.js";
+import { errorNotice, notice } from "../lib/widgets.js";
 import { toHex } from "./bytes.js";
 
 /** @import { RequestOptions } from "../lib/api.js" */
 
 const TIMEOUT_SECONDS = 60;
 const TEMPORARY_STATUSES = [408, 429, 503];
+const LEFT = "You left a page before your change was confirmed. ";
+const TOKEN_REJECTED =
+  "Your last change was not applied, because the token was rejected. Repeat it if you still want it.";
 
 /** The outcome of a write is unknown, and there will be no further retry. */
 class Unresolved extends Error {}
@@ -28,13 +32,22 @@ class Unresolved extends Error {}
  * @param {HTMLElement} messages
  */
 export async function write(method, path, { signal, ...options }, messages) {
+  signal.throwIfAborted();
   const headers = { ...options.headers, "idempotency-key": uuid7() };
-  const attempt = () => requestText(method, path, { ...options, headers, timeoutSeconds: TIMEOUT_SECONDS });
+  const progress = notice("info", "Sending the change…");
+  progress.role = "status";
+  function attempt() {
+    if (!messages.hasChildNodes()) messages.append(progress);
+    return requestText(method, path, { ...options, headers, timeoutSeconds: TIMEOUT_SECONDS });
+  }
   try {
     return await repeatUntilKnown(attempt, messages, signal);
   } catch (error) {
-    if (signal.aborted) showInFrame(writeError(error, "It was not applied."));
+    if (error instanceof ApiError && error.status === 401) showInFrame(notice("warn", TOKEN_REJECTED));
+    else if (signal.aborted) showInFrame(writeError(error, "It was not applied."), LEFT);
     throw error;
+  } finally {
+    progress.remove();
   }
 }
 
@@ -111,11 +124,19 @@ function askForRetry(error, messages, signal) {
   });
 }
 
-/** @param {HTMLElement} failure */
-function showInFrame(failure) {
-  const dismiss = h("button", { type: "button", class: "small", onclick: () => failure.remove() }, "Dismiss");
+/**
+ * Shows a message that outlasts its page.
+ * @param {HTMLElement} failure
+ * @param {string} [introduction]
+ */
+export function showInFrame(failure, introduction = "") {
+  function onclick() {
+    failure.remove();
+    byId("frame-main").focus({ preventScroll: true });
+  }
+  const dismiss = h("button", { type: "button", class: "small", onclick }, "Dismiss");
   failure.role = "alert";
-  failure.prepend("You left a page before your change was confirmed. ");
+  failure.prepend(introduction);
   failure.append(" ", dismiss);
   byId("frame-messages").append(failure);
 }

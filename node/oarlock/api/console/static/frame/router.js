@@ -2,8 +2,10 @@
 
 import { h, replace } from "../lib/dom.js";
 import { href, parseRoute } from "../lib/routes.js";
+import { onTokenChange } from "../lib/session.js";
 import { errorNotice } from "../lib/widgets.js";
 import { VIEWS } from "../views.js";
+import { onAddressChange } from "./leaving.js";
 import { setTitle } from "./title.js";
 
 /** @import { Context, Settings, View } from "../views.js" */
@@ -38,7 +40,12 @@ export function startRouter(navigation, main, settings) {
     else replace(main, h("h1", {}, "Page not found"), h("p", {}, "This cluster has no such view. Choose one above."));
   }
 
-  addEventListener("hashchange", show);
+  onAddressChange(show);
+  onTokenChange(() => {
+    mounted?.closer.abort();
+    mounted = undefined;
+    show();
+  });
   show();
   // A browser does not retry a failed import, so all views are loaded while the member is known to respond. If a view
   // fails to load, `mount` reports the error when the user opens that view.

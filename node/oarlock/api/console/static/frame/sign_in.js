@@ -1,7 +1,8 @@
 /** Shows the sign-in dialog whenever a token is required, and a button for signing out in the header. */
 
-import { h, replace } from "../lib/dom.js";
+import { byId, h, replace } from "../lib/dom.js";
 import { onTokenRequired, setToken } from "../lib/session.js";
+import { hasDraft, keepDraft, takeKeptDraft } from "../lib/unsaved.js";
 import { field, notice } from "../lib/widgets.js";
 
 /**
@@ -14,16 +15,21 @@ export function showSession(root, settings) {
   const signOut = h("button", { type: "button", class: "small", onclick: () => location.reload() }, "Sign out");
   replace(root, version);
   onTokenRequired(async (reason) => {
-    setToken(await askForToken(reason));
+    const { token, keepsDraft } = await askForToken(reason, settings);
+    if (keepsDraft) keepDraft();
+    else takeKeptDraft();
+    setToken(token);
     replace(root, version, signOut);
+    byId("frame-main").focus({ preventScroll: true });
   });
 }
 
 /**
  * @param {string} reason The member's explanation of why it rejected the previous token, if there was one.
- * @returns {Promise<string>}
+ * @param {import("../views.js").Settings} settings
+ * @returns {Promise<{token: string, keepsDraft: boolean}>}
  */
-function askForToken(reason) {
+function askForToken(reason, settings) {
   return new Promise((resolve) => {
     // The input has no name, so that no form submission can put the token into a URL.
     const input = h("input", {
@@ -34,11 +40,12 @@ function askForToken(reason) {
       pattern: "\\s*[!-~]+\\s*",
       title: "A token consists of ASCII characters, without spaces.",
     });
+    const keep = h("input", { type: "checkbox", checked: true });
     /** @param {Event} event */
     function submit(event) {
       event.preventDefault();
       dialog.remove();
-      resolve(input.value.trim());
+      resolve({ token: input.value.trim(), keepsDraft: keep.checked });
       input.value = "";
     }
     /** @type {HTMLDialogElement} */
@@ -60,10 +67,46 @@ function askForToken(reason) {
         location.protocol === "http:" &&
           !isSecureContext &&
           notice("warn", "This connection is not encrypted, so others on the network can read the token."),
+        hasDraft() && h("label", {}, keep, " Keep my unsaved draft"),
         h("div", { class: "actions" }, h("button", { type: "submit", class: "primary" }, "Sign in")),
+        tokenHelp(settings),
       ),
     );
     document.body.append(dialog);
     dialog.showModal();
   });
+}
+
+/** @param {import("../views.js").Settings} settings */
+function tokenHelp({ kubernetes }) {
+  /** @type {(title: string, open: boolean, steps: [string, string][]) => HTMLElement} */
+  const section = (title, open, steps) =>
+    h(
+      "details",
+      { class: "frame-token-help", open },
+      h("summary", {}, title),
+      steps.map(([text, command]) => [h("p", {}, text), h("pre", {}, command)]),
+    );
+  return [
+    section("Get a token on Kubernetes", kubernetes, [
+      [
+        "Replace NAME with the cluster's name. This command opens the console and signs you in:",
+        "kubectl raft console NAME",
+      ],
+      [
+        "This command prints the administrator token. Both commands need permission to read this Secret:",
+        "kubectl get secret NAME-client-admin -o jsonpath='{.data.token}' | base64 -d",
+      ],
+    ]),
+    section("Get a token on hosts", !kubernetes, [
+      [
+        "Use the file token of a credentials directory. In a shell that has the variables of cluster.env, you can create one:",
+        "oarlock cluster credentials administrator --admin\ncat administrator/token",
+      ],
+      [
+        "An administrator can also create a token for one prefix:",
+        "oarlock token create NAME --read app/ --write app/",
+      ],
+    ]),
+  ];
 }

@@ -2,14 +2,15 @@
  * Sends all of the console's requests.
  *
  * - A path such as `v1/status` is relative to the member's root, so it also works behind a proxy with a path prefix.
- * - A 401 response opens the sign-in dialog, and the request is repeated with the new token. No other failed request
- *   is repeated, because a write may have taken effect.
+ * - A 401 response opens the sign-in dialog, and a read is then repeated with the new token. A change never waits for
+ *   a token. No other failed request is repeated, because a write may have taken effect.
  * - A response that stalls or breaks off is reported like a missing response, so no view waits forever.
  * - Polls and streams stop while the tab is hidden.
  */
 
+import { endGesture } from "./changes.js";
 import { queryString } from "./routes.js";
-import { currentToken, requireToken } from "./session.js";
+import { currentToken, isSigningIn, requireToken } from "./session.js";
 import { sleep, whenVisible } from "./timing.js";
 
 const ROOT = new URL("../../", import.meta.url);
@@ -71,13 +72,20 @@ function setReachable(now) {
  * @param {RequestOptions} [options]
  */
 export async function request(method, path, options = {}) {
+  const { readsOnly = method === "GET" } = options;
+  if (!readsOnly) endGesture();
+  if (!readsOnly && isSigningIn()) {
+    throw new ApiError({ status: 401, code: "unauthenticated", detail: "sign in first", outcome: "not_applied" });
+  }
   for (;;) {
     const token = await currentToken();
     const response = await send(method, path, options, token);
     if (response.ok) return response;
     const error = await errorOf(response, options);
     if (error.status !== 401 || error.outcome !== "not_applied") throw error;
-    await requireToken(token, error.message);
+    const signingIn = requireToken(token, error.message);
+    if (!readsOnly) throw error;
+    await signingIn;
   }
 }
 

@@ -29,6 +29,18 @@ export function href(view, params = {}) {
   return `#/${view}${queryString(params)}`;
 }
 
+/**
+ * Sets all values of a parameter in the current address, without a navigation.
+ * @param {string} parameter
+ * @param {string[]} values
+ */
+export function setInAddress(parameter, values) {
+  const { name, params } = parseRoute(location.hash);
+  params.delete(parameter);
+  for (const value of values) params.append(parameter, value);
+  history.replaceState(history.state, "", `#/${name}${params.size > 0 ? "?" : ""}${params}`);
+}
+
 /** @param {string} hash */
 export function parseRoute(hash) {
   const [path, ...query] = hash.replace(/^#\/?/, "").split("?");

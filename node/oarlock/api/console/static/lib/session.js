@@ -5,6 +5,20 @@ let token = "";
 let signingIn = null;
 /** @type {(reason: string) => void} */
 let prompt = () => {};
+/** @type {(() => void)[]} */
+const changeListeners = [];
+
+/**
+ * Adds a listener that discards whatever belongs to the previous token. It runs before any request uses the new token.
+ * @param {() => void} listener
+ */
+export function onTokenChange(listener) {
+  changeListeners.push(listener);
+}
+
+export function isSigningIn() {
+  return signingIn !== null;
+}
 
 /**
  * Sets the function that asks the user for a token, and that then calls `setToken`.
@@ -19,6 +33,7 @@ export function setToken(entered) {
   token = entered;
   signingIn?.finish();
   signingIn = null;
+  for (const listener of changeListeners) listener();
 }
 
 /** Returns the token, or an empty string if there is none. Waits while the user is being asked for a token. */

@@ -34,8 +34,8 @@ const UNNAMED_CALLERS = {
 /**
  * @param {Page} page
  * @param {Bytes} key
- * @param {((value: Bytes) => boolean) | null} edit Opens the editor with a value, and returns false if it cannot.
- *   It is null if the key is read-only.
+ * @param {((earlier: import("./store.js").Item) => boolean) | null} edit Opens the editor with an earlier version, and
+ *   returns false if it cannot. It is null if the key is read-only.
  */
 export function historyCard({ signal }, key, edit) {
   const selected = h("div", { class: "data-messages data-viewer" });
@@ -52,7 +52,7 @@ export function historyCard({ signal }, key, edit) {
       if (item?.mod_revision !== revision) throw new Error("this version has been compacted");
       const refusal = h("div", { class: "data-messages" });
       const restore = () =>
-        replace(refusal, !edit?.(item.value) && notice("bad", "Finish or cancel your current change first."));
+        replace(refusal, !edit?.(item) && notice("bad", "Finish or cancel your current change first."));
       const reuse = edit && h("button", { type: "button", onclick: restore }, "Restore in the editor");
       const title = h("h3", { class: "data-heading", tabindex: -1 }, `Revision ${revision}`);
       replace(

@@ -1,7 +1,7 @@
 /** Shows one lease with its keys, and the list of all leases. A lease ID is always a string, because it has 64 bits. */
 
 import { listIn, showKey } from "../../data/bytes.js";
-import { keepUpdated, liveTable, PAGE_SIZE, pagedTable } from "../../data/live.js";
+import { keepUpdated, liveTable, PAGE_SIZE, pagedTable, TEXT_NOTATION } from "../../data/live.js";
 import { leaseLink, nameLink } from "../../data/names.js";
 import { pathLinks } from "../../data/path.js";
 import { ApiError, getJson } from "../../lib/api.js";
@@ -84,6 +84,9 @@ export function leasesPage({ signal }) {
     return { rows, next: leases.length > PAGE_SIZE ? leases[PAGE_SIZE - 1].lease : null };
   }
 
-  const list = pagedTable({ label: "Leases", columns: ["Lease", "TTL"], empty: "There are no leases.", signal }, read);
+  const list = pagedTable(
+    { label: "Leases", columns: ["Lease", "TTL"], empty: "There are no leases.", signal, inAddress: TEXT_NOTATION },
+    read,
+  );
   return [pathLinks(new Uint8Array()), h("section", { class: "card stack" }, h("h2", {}, "Leases"), list.element)];
 }

@@ -1,18 +1,19 @@
 /** Lists the keys with a prefix, one level at a time, and deletes them after a confirmation. */
 
 import { bytesIn, showKey, startsWith } from "../../data/bytes.js";
-import { PAGE_SIZE, pagedTable } from "../../data/live.js";
+import { KEY_NOTATION, PAGE_SIZE, pagedTable } from "../../data/live.js";
 import { leaseLink, nameLink, prefixForm } from "../../data/names.js";
 import { pathLinks, readablePrefixes, SLASH } from "../../data/path.js";
 import { preview } from "../../data/values.js";
-import { writeError } from "../../data/writes.js";
 import { getJson } from "../../lib/api.js";
+import { runChange } from "../../lib/changes.js";
 import { h, replace } from "../../lib/dom.js";
-import { formatBytes, formatCount, formatDuration } from "../../lib/format.js";
+import { formatBytes, formatDuration } from "../../lib/format.js";
 import { href } from "../../lib/routes.js";
-import { confirmDialog, notice } from "../../lib/widgets.js";
+import { takeKeptDraft } from "../../lib/unsaved.js";
+import { notice } from "../../lib/widgets.js";
 import { keyEditor } from "./editor.js";
-import { countKeys, deleteCountedKeys } from "./store.js";
+import { deletePrefix } from "./prefix_deletion.js";
 
 /** @import { Bytes } from "../../data/bytes.js" */
 /** @import { Row, TablePage } from "../../data/live.js" */
@@ -39,11 +40,16 @@ export function prefixPage(page, prefix) {
   const options = { label: "Keys", columns: COLUMNS, empty: "There are no keys with this prefix.", signal };
   /** @type {(start: Bytes | undefined, signal: AbortSignal) => Promise<TablePage<Bytes>>} */
   const read = (start, running) => readLevel({ ...page, signal: running }, prefix, start);
-  const list = permissions.mayRead(prefix) ? pagedTable(options, read) : null;
+  const list = permissions.mayRead(prefix) ? pagedTable({ ...options, inAddress: KEY_NOTATION }, read) : null;
 
   function create() {
     const key = permissions.mayWrite(prefix) ? prefix : (writable ?? prefix);
-    const editor = keyEditor(page, { key, asksForKey: true, base: null, value: new Uint8Array(), onClose: created });
+    open({ key, asksForKey: true, base: null, value: new Uint8Array() });
+  }
+
+  /** @param {import("./editor.js").Edit} edit */
+  function open(edit) {
+    const editor = keyEditor(page, edit, (saved) => created(saved?.key ?? null));
     replace(editing, editor.element);
     createButton.disabled = true;
     editor.focus();
@@ -59,13 +65,7 @@ export function prefixPage(page, prefix) {
   }
 
   async function remove() {
-    deleteButton.disabled = true;
-    try {
-      await deletePrefix(prefix, signal, messages);
-    } catch (error) {
-      replace(messages, writeError(error, "No keys were deleted."));
-    }
-    deleteButton.disabled = false;
+    await runChange([deleteButton], () => deletePrefix(prefix, { signal, messages }));
     list?.refresh();
   }
 
@@ -81,6 +81,8 @@ export function prefixPage(page, prefix) {
     list && prefix.length > 0 && permissions.mayWrite(prefix) && deleteButton,
     (permissions.mayWrite(prefix) || writable !== undefined) && createButton,
   );
+  const kept = takeKeptDraft();
+  if (kept) open(kept);
   return [
     h("div", { class: "toolbar" }, prefixForm("keys", prefix), actions),
     messages,
@@ -140,32 +142,5 @@ async function readEntries(prefix, start, signal) {
     const next = bytesIn(part, "next_start");
     if (next === null || entries.length === PAGE_SIZE) return { entries, examined, next, revision: part.revision };
     start = next;
-  }
-}
-
-/**
- * Deletes only keys that the confirmed number includes. If a key is created in the meantime, the user is asked again.
- * @param {Bytes} prefix
- * @param {AbortSignal} signal
- * @param {HTMLElement} messages
- */
-async function deletePrefix(prefix, signal, messages) {
-  for (let isRepeated = false; ; isRepeated = true) {
-    replace(messages, notice("info", "Counting the keys…"));
-    const { count, revision } = await countKeys(prefix, signal);
-    if (count === 0) return replace(messages, notice("info", "There are no keys with this prefix."));
-    replace(messages);
-    const keys = formatCount(count, "key");
-    const message = h(
-      "div",
-      { class: "stack" },
-      isRepeated && notice("warn", "Nothing was deleted, because keys were added after they had been counted."),
-      h("p", {}, "This deletes all keys, at every level, that start with this prefix:"),
-      h("pre", { class: "data-name" }, showKey(prefix)),
-    );
-    if (!(await confirmDialog({ title: `Delete ${keys}?`, message, action: `Delete ${keys}`, signal }))) return;
-    replace(messages, notice("info", "Deleting the keys…"));
-    const deleted = await deleteCountedKeys(prefix, revision, { signal, messages });
-    if (deleted !== null) return replace(messages, notice("good", `Deleted ${formatCount(deleted, "key")}.`));
   }
 }

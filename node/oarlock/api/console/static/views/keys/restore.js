@@ -7,7 +7,7 @@
 
 import { showKey, toBase64 } from "../../data/bytes.js";
 import { preview } from "../../data/values.js";
-import { write, writeError } from "../../data/writes.js";
+import { showInFrame, write, writeError } from "../../data/writes.js";
 import { h, replace } from "../../lib/dom.js";
 import { formatCount } from "../../lib/format.js";
 import { confirmDialog, notice, table } from "../../lib/widgets.js";
@@ -24,23 +24,35 @@ const BATCH_BYTES = 1 << 20;
 const KUBERNETES_PREFIX = "/registry/";
 
 /**
- * @param {Deletion[]} entries The deletions, latest first.
+ * Shows the command for a restore that exceeds the console's limit.
+ * @param {Bytes} prefix
  * @param {number} revision The revision of the earliest deletion.
+ */
+export function tooManyKeys(prefix, revision) {
+  const shown = showKey(prefix);
+  // The escapes of the console's notation are those of a shell's $'...'.
+  const quoted = /^[\w/.:-]+$/.test(shown) ? shown : `$'${shown.replaceAll("'", "\\'")}'`;
+  const keys = shown ? `${shown.startsWith("-") ? "-- " : ""}${quoted}` : "--all";
+  return notice(
+    "warn",
+    `The console restores at most ${formatCount(MAX_RESTORED_KEYS, "key")} at a time. `,
+    "Choose a longer prefix, or restore this deletion and all later ones with ",
+    h("code", {}, `oarlock undo --revision ${revision - 1} --only-deleted ${keys}`),
+  );
+}
+
+/**
+ * @param {Deletion[]} wanted The deletions of keys without a lease, latest first.
+ * @param {number} leased The number of keys that are skipped.
  * @param {Writer} writer
  */
-export async function restoreKeys(entries, revision, writer) {
+export async function restoreKeys(wanted, leased, writer) {
   const { signal, messages } = writer;
-  if (entries.length > MAX_RESTORED_KEYS) {
-    const command = `oarlock undo PREFIX --revision ${revision - 1} --only-deleted`;
-    const limit = formatCount(MAX_RESTORED_KEYS, "key");
-    return replace(messages, notice("warn", `The console restores at most ${limit} at a time. Run: ${command}`));
-  }
-  const wanted = entries.filter((entry) => !entry.lease);
   if (wanted.length === 0) {
     return replace(messages, notice("info", "Nothing can be restored, because the keys had a lease or exist again."));
   }
   const [batches, keys] = [inBatches(wanted), formatCount(wanted.length, "key")];
-  const message = describe(wanted, entries.length - wanted.length, batches.length);
+  const message = describe(wanted, leased, batches.length);
   replace(messages);
   if (
     !(await confirmDialog({ title: `Restore ${keys}?`, message, action: `Restore ${keys}`, danger: false, signal }))
@@ -62,6 +74,7 @@ export async function restoreKeys(entries, revision, writer) {
     replace(messages, notice("good", `Restored ${keys}.`));
   } catch (error) {
     replace(messages, writeError(error, progress()));
+    if (signal.aborted) showInFrame(notice("warn", `The restore stopped, because its page was closed. ${progress()}`));
   }
 }
 

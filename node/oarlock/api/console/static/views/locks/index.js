@@ -5,7 +5,7 @@
  */
 
 import { bytesIn, parseKey, showKey, toBase64 } from "../../data/bytes.js";
-import { keepUpdated, liveTable, PAGE_SIZE, pagedTable } from "../../data/live.js";
+import { KEY_NOTATION, keepUpdated, liveTable, PAGE_SIZE, pagedTable } from "../../data/live.js";
 import { leaseLink, nameLink, prefixForm } from "../../data/names.js";
 import { showPages } from "../../data/pages.js";
 import { preview } from "../../data/values.js";
@@ -81,7 +81,7 @@ function listPage({ permissions, signal }, prefix) {
   ];
   const visible = permissions.admin ? "" : " that your token may see";
   const empty = `No lock or election${prefix.length > 0 ? " with this prefix" : ""}${visible} has a holder.`;
-  const list = pagedTable({ label: "Locks", columns, empty, signal }, read);
+  const list = pagedTable({ label: "Locks", columns, empty, signal, inAddress: KEY_NOTATION }, read);
   return [h("div", { class: "toolbar" }, prefixForm("locks", prefix)), h("section", { class: "card" }, list.element)];
 }
 

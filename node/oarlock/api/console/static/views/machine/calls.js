@@ -4,6 +4,7 @@ import { fieldsOf } from "../../data/json_text.js";
 import { jsonBlock, keepScrollPosition } from "../../data/values.js";
 import { write, writeError } from "../../data/writes.js";
 import { ApiError, requestText, stream } from "../../lib/api.js";
+import { runChange } from "../../lib/changes.js";
 import { h, replace, update } from "../../lib/dom.js";
 import { successiveSignals } from "../../lib/timing.js";
 import { badge, errorNotice } from "../../lib/widgets.js";
@@ -68,11 +69,7 @@ function commandForm(call, signal, select) {
   const run = h("button", { class: "primary" }, "Run");
   const controls = h("fieldset", { class: "data-fields" }, elements, h("div", { class: "row" }, run));
 
-  /** @param {Event} event */
-  async function submit(event) {
-    event.preventDefault();
-    const focused = document.activeElement;
-    controls.disabled = select.disabled = true;
+  async function send() {
     replace(output);
     try {
       // With `last_attempt`, the response `not_yet` guarantees that no earlier attempt takes effect later.
@@ -84,8 +81,12 @@ function commandForm(call, signal, select) {
       const code = error instanceof ApiError ? ` (${error.code})` : "";
       replace(output, writeError(error, `The command had no effect${code}.`));
     }
-    controls.disabled = select.disabled = false;
-    if (document.activeElement === document.body && focused instanceof HTMLElement) focused.focus();
+  }
+
+  /** @param {Event} event */
+  function submit(event) {
+    event.preventDefault();
+    void runChange([controls, select], send);
   }
 
   return h("form", { class: "stack", onsubmit: submit }, controls, output);

@@ -3,6 +3,7 @@
 import { showInvisible } from "../../data/bytes.js";
 import { pagedTable } from "../../data/live.js";
 import { write, writeError } from "../../data/writes.js";
+import { runChange } from "../../lib/changes.js";
 import { h, replace } from "../../lib/dom.js";
 import { formatCount } from "../../lib/format.js";
 import { confirmDialog, notice, timestamp } from "../../lib/widgets.js";
@@ -26,15 +27,12 @@ const HINT = "Correct the class or the data before you retry a timer. If it fail
 /** @param {Page} page */
 export function failedTimersCard({ signal }) {
   const messages = h("div", { class: "data-messages", role: "status" });
-  let isBusy = false;
 
   /**
    * @param {"retry" | "discard"} action
    * @param {string} id
    */
   async function send(action, id) {
-    if (isBusy) return;
-    isBusy = true;
     replace(messages);
     const isRetry = action === "retry";
     try {
@@ -43,7 +41,6 @@ export function failedTimersCard({ signal }) {
     } catch (error) {
       replace(messages, writeError(error, `Timer ${id} was not ${isRetry ? "retried" : "discarded"}.`));
     }
-    isBusy = false;
     list.refresh();
   }
 
@@ -54,7 +51,7 @@ export function failedTimersCard({ signal }) {
   async function discard(id, command) {
     const message = ["The timer is deleted permanently, and does not run its command ", h("code", {}, command), "."];
     const question = { title: `Discard timer ${id}?`, message, action: "Discard", signal };
-    if (!isBusy && (await confirmDialog(question))) await send("discard", id);
+    if (await confirmDialog(question)) await send("discard", id);
   }
 
   /**
@@ -65,11 +62,16 @@ export function failedTimersCard({ signal }) {
     const id = timer.get("id") ?? "";
     const fields = ["command", "key", "error", "attempts", "failed_at_ms"];
     const [command, key, error, attempts, failedAtMs] = fields.map((name) => JSON.parse(timer.get(name) ?? "null"));
-    /** @type {(text: string, style: string, onclick: () => unknown) => HTMLElement} */
-    const button = (text, style, onclick) =>
+    /** @type {(text: string, style: string, change: () => Promise<void>) => HTMLElement} */
+    const button = (text, style, change) =>
       h(
         "button",
-        { type: "button", class: style, "aria-label": `${text.replace("…", "")} timer ${id}`, onclick },
+        {
+          type: "button",
+          class: style,
+          "aria-label": `${text.replace("…", "")} timer ${id}`,
+          onclick: () => runChange([controls], change, messages),
+        },
         text,
       );
     const cells = [
@@ -106,13 +108,14 @@ export function failedTimersCard({ signal }) {
     { label: "Failed timers", columns: COLUMNS, empty: "There are no failed timers.", signal },
     read,
   );
+  const controls = h("fieldset", { class: "data-fields" }, list.element);
   const header = [h("h2", {}, "Failed timers"), h("p", { class: "hint" }, HINT)];
   const card = h(
     "section",
     { class: "card stack", "aria-label": "Failed timers", hidden: true },
     header,
     messages,
-    list.element,
+    controls,
   );
   return card;
 }

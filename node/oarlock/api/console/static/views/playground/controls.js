@@ -1,5 +1,6 @@
 /** Builds the playground's buttons. They are updated in place, so that the keyboard focus stays where it is. */
 
+import { runChange } from "../../lib/changes.js";
 import { h, update } from "../../lib/dom.js";
 import { badge } from "../../lib/widgets.js";
 
@@ -15,20 +16,17 @@ const PROCESS_BADGES = {
 };
 
 /**
- * Builds a button that ignores clicks while it is unavailable or its action is in progress. It uses `aria-disabled`,
- * because a button with the attribute `disabled` would lose the focus.
+ * Builds a button that ignores clicks while it is unavailable or its action is in progress. An unavailable button
+ * uses `aria-disabled`, because a button with the attribute `disabled` would lose the focus.
  * @param {() => Promise<void>} action
  * @param {string} [className]
  * @param {string} [subject] The end of the button's name for screen readers.
  */
 export function control(action, className = "", subject = "") {
-  let busy = false;
-  async function onclick() {
-    if (busy || element.ariaDisabled === "true") return;
-    busy = true;
-    await action();
-    busy = false;
+  function onclick() {
+    if (element.ariaDisabled !== "true") void runChange([element], action);
   }
+  /** @type {HTMLButtonElement} */
   const element = h("button", { type: "button", class: className, onclick });
   return {
     element,

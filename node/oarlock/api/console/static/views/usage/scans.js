@@ -1,7 +1,8 @@
-/** Runs scans, and keeps their results until the page is reloaded, because a scan of a large store takes minutes. */
+/** Runs scans, and keeps their results until a reload or sign-in, because a scan of a large store takes minutes. */
 
 import { showKey, startsWith } from "../../data/bytes.js";
 import { getWithProgress, serverTime } from "../../lib/api.js";
+import { onTokenChange } from "../../lib/session.js";
 import { expandDominantChild, parseEntry } from "./model.js";
 
 /** @import { Bytes } from "../../data/bytes.js" */
@@ -15,6 +16,7 @@ const MAX_KEPT_SCANS = 50;
 
 /** @type {Map<string, Scan>} The most recently used result is last. */
 const kept = new Map();
+onTokenChange(() => kept.clear());
 
 /** @param {Bytes} prefix */
 export function keptScan(prefix) {
