@@ -68,7 +68,7 @@ async def test_a_restore_crosses_pages_and_transactions_up_to_a_limit(console: C
     revision = await delete(store, "mass/")
     page = await console.open(store.url, "keys?deleted=mass/")
     await button(page, f"Restore all since revision {revision}").click()
-    await expect(page.get_by_text(f"oarlock undo PREFIX --revision {revision - 1} --only-deleted")).to_be_visible()
+    await expect(page.get_by_text(f"oarlock undo --revision {revision - 1} --only-deleted mass/")).to_be_visible()
     await console.open(store.url, "keys?deleted=mass/c")
     await expect(column(page, "Deleted keys", 1).first).to_have_text("mass/c0")
     for name in (f"Restore all since revision {revision}", "Restore 130 keys"):
@@ -84,3 +84,27 @@ async def test_a_reader_sees_neither_buttons_nor_other_tokens(console: Console, 
     page = await console.open(secured_store.url, "keys?deleted=seen/", token=token)
     await expect(column(page, "Deleted keys", 5)).to_have_text(["(another token)"])
     await expect(column(page, "Deleted keys", 6)).to_have_text([""])
+
+
+async def test_keys_with_a_lease_do_not_count_toward_the_limit(console: Console, store: Served) -> None:
+    await put(store, "expiries/wanted", "v")
+    lease = (await store.http.post("/v1/leases", json={"ttl_seconds": 600})).json()["lease"]
+    for batch in range(2):
+        writes = [{"put": f"expiries/{batch}/{number}", "value": "", "lease": lease} for number in range(1000)]
+        (await store.http.post("/v1/batch", json={"writes": writes})).raise_for_status()
+    revision = await delete(store, "expiries/")
+    page = await console.open(store.url, "keys?deleted=expiries/")
+    await button(page, f"Restore all since revision {revision}").click()
+    await expect(page.get_by_role("dialog", name="Restore 1 key?")).to_contain_text("skips 2,000 keys")
+
+
+async def test_one_deletion_is_restored_without_the_later_ones(console: Console, store: Served) -> None:
+    for key in ("single/a/1", "single/a/2", "single/b"):
+        await put(store, key, "v")
+    revision, _ = [await delete(store, prefix) for prefix in ("single/a/", "single/b")]
+    page = await console.open(store.url, "keys?deleted=none/")
+    await page.get_by_label("Prefix").fill("single/")
+    await page.keyboard.press("Enter")
+    for name in (f"Restore this deletion, revision {revision}", "Restore 2 keys"):
+        await button(page, name).click()
+    await expect(column(page, "Deleted keys", 1)).to_have_text(["single/b"])

@@ -96,6 +96,7 @@ async def test_a_write_that_fails_after_the_user_has_left_is_reported(console: C
     await save(page, "mine")
     write = await held.get()
     await page.get_by_role("link", name="Overview").click()
+    await button(page, "Discard").click()
     await expect(page.get_by_role("heading", name="Overview")).to_be_visible()
     await put(store, "left/a", "other")
     await write.continue_()

@@ -16,12 +16,12 @@ pytestmark = pytest.mark.long
 
 
 PAGER = """
-from datetime import date, timedelta
+from datetime import date, datetime, time, timedelta
 from oarlock import Machine, command, query
 
 class Pager(Machine):
     @command
-    def snooze(self, day: date, span: timedelta) -> float:
+    def snooze(self, day: date, span: timedelta, until: datetime, at: time) -> float:
         self.context.after(86400, Pager.escalate)
         return span.total_seconds()
 
@@ -64,10 +64,11 @@ async def test_the_forms_explain_their_input_and_follow_a_reload(console: Consol
     with dev_cluster(tmp_path, "--members", "1", "--machine", "pager.py:Pager", "--reload") as dev:
         await page.goto(f"{dev.url}/console/#/machine")
         commands = page.get_by_role("region", name="Commands")
-        for label, example in (("day", "2030-01-31"), ("span", "PT1H30M")):
+        examples = {"until": "2030-01-31T09:00:00Z, or without the Z", "at": "09:00:00Z"}
+        for label, example in (examples | {"day": "2030-01-31", "span": "PT1H30M"}).items():
             field = commands.get_by_label(label, exact=True)
             await expect(field).to_have_accessible_description(f"Text such as {example}")
-            await field.fill(example)
+            await field.fill(example.split(",")[0])
         await button(commands, "Run").click()
         await expect(commands.get_by_label("Command result")).to_have_text("5400.0")
         await expect(page.get_by_text("1 pending timer and 1 periodic command")).to_be_visible()

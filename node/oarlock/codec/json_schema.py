@@ -14,6 +14,7 @@ The canonical schema has these additional keywords:
 
 An exact schema extends a canonical schema with the details that the schemas of release 0.2.0 omit. It has `x-keys` for
 every dict. It also has `x-class`, which names the Python class, for a datetime, a time and a variable-length tuple.
+In the OpenAPI document, a datetime and a time have `x-class` too, because they have no `format` without a constraint.
 """
 
 from __future__ import annotations
@@ -106,11 +107,7 @@ class Generator:
             return _fixed_array_schema([self.schema(item, mode) for item in node.items])
         if isinstance(node, Dict):
             return self._dict(node, mode)
-        return dict(getattr(node, "schema", {})) | self._class_keyword(node)
-
-    def _class_keyword(self, node: Node) -> Schema:
-        cls = getattr(node, "cls", None)
-        return {"x-class": cls.__name__} if self._exact and cls in (dt.datetime, dt.time, tuple) else {}
+        return dict(getattr(node, "schema", {})) | _class_keyword(node, wanted=self._exact or mode.json)
 
     def _reference(self, node: Node, identity: Any, mode: Mode) -> Schema:
         is_result = mode.json and not mode.request and _differs_in_responses(node)
@@ -180,7 +177,7 @@ class Generator:
         return {**schema, **msgspec.to_builtins(node.keywords, str_keys=True)}
 
     def _collection(self, node: Collection, mode: Mode) -> Schema:
-        schema: Schema = {"type": "array"} | self._class_keyword(node)
+        schema: Schema = {"type": "array"} | _class_keyword(node, wanted=self._exact)
         if node.item is not ANY:
             schema["items"] = self.schema(node.item, mode)
         if node.cls in (set, frozenset):
@@ -224,6 +221,11 @@ class Generator:
 def _struct(node: Node) -> Fielded | None:
     core = core_of(node)
     return core if isinstance(core, Fielded) and issubclass(core.cls, msgspec.Struct) and not core.as_array else None
+
+
+def _class_keyword(node: Node, *, wanted: bool) -> Schema:
+    cls = getattr(node, "cls", None)
+    return {"x-class": cls.__name__} if wanted and cls in (dt.datetime, dt.time, tuple) else {}
 
 
 def _literal(node: Constants) -> Schema:

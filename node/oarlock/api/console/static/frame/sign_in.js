@@ -100,7 +100,7 @@ function tokenHelp({ kubernetes }) {
     ]),
     section("Get a token on hosts", !kubernetes, [
       [
-        "Use the file token of a credentials directory. In a shell that has the variables of cluster.env, you can create one:",
+        "Every credentials directory contains a token. In the directory with cluster.env, after you have loaded that file, these commands create the administrator's credentials and print the token:",
         "oarlock cluster credentials administrator --admin\ncat administrator/token",
       ],
       [

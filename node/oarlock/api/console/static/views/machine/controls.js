@@ -32,7 +32,10 @@ const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$/;
 const INTEGER = /^-?(0|[1-9]\d*)$/;
 const EXAMPLES = new Map([
   ["date-time", "2030-01-31T09:00:00Z"],
+  ["datetime", "2030-01-31T09:00:00Z, or without the Z"],
   ["date", "2030-01-31"],
+  ["time", "09:00:00Z"],
+  ["partial-time", "09:00:00"],
   ["duration", "PT1H30M"],
 ]);
 const LIMITS = Object.entries({
@@ -105,7 +108,7 @@ function text(schema, slot) {
     area.form?.requestSubmit();
   }
   const area = h("textarea", { ...VERBATIM, rows: 1, onkeydown: submitOnEnter }, JSON.parse(slot.initial ?? '""'));
-  const form = schema.get("format") ?? schema.get("contentEncoding");
+  const form = schema.get("format") ?? schema.get("contentEncoding") ?? schema.get("x-class");
   const kind = EXAMPLES.has(form) ? `Text such as ${EXAMPLES.get(form)}` : form ? `Text (${form})` : "Text";
   const element = field(slot.label, area, hint(schema, slot, kind));
   return { element, read: () => JSON.stringify(area.value) };
