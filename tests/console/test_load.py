@@ -31,13 +31,54 @@ async def test_the_heaviest_caller_and_a_slow_request_are_named(console: Console
     page = await console.open(secured_store.url, "load", token=secured_store.admin_token)
     await button(page, "60 s").click()
     await expect(column(page, "Callers", 1).first).to_have_text("uploader")
-    await expect(column(page, "Prefixes", 2)).to_contain_text([shown, r"load/\xff/"])
+    await expect(column(page, "Prefixes by caller", 2)).to_contain_text([shown, r"load/\xff/"])
     slow = page.get_by_role("group", name="Slow requests").get_by_role("row").filter(has_text="uploader")
     await expect(slow.locator("strong")).to_contain_text("Client")
     await check_no_markup(page)
     await console.check_accessibility()
     await slow.get_by_role("link", name=shown).press("Enter")
     await expect(column(page, "Keys", 1)).to_have_text(["file"])
+
+
+async def test_the_busiest_prefix_is_first_although_its_load_is_spread(
+    console: Console, tmp_path: pathlib.Path
+) -> None:
+    async with serve(tmp_path, "a") as served:
+        for start in range(0, 3000, 250):
+            operations = [{"put": f"sessions/{number}/data", "value": ""} for number in range(start, start + 250)]
+            (await served.http.post("/v1/batch", json={"operations": operations})).raise_for_status()
+        for number in range(12):
+            await put(served, f"file{number}/a", "x" * 100_000)
+        page = await console.open(served.url, "load")
+        await button(page, "60 s").click()
+        first = page.get_by_role("group", name="Prefixes", exact=True).locator("tbody tr").first
+        await expect(first.get_by_role("link")).to_have_text("sessions/")
+        await page.close()
+
+
+async def test_a_table_is_sorted_by_any_column_including_its_hidden_rows(
+    console: Console, tmp_path: pathlib.Path
+) -> None:
+    async with serve(tmp_path, "a") as served:
+        for number in range(12):
+            await put(served, f"file{number:02}/a", "x" * 400_000)
+        for _ in range(40):
+            await put(served, "chatty/a", "")
+        page = await console.open(served.url, "load")
+        await button(page, "60 s").click()
+        table = page.get_by_role("group", name="Prefixes", exact=True)
+        links = table.get_by_role("link")
+        await expect(links).to_have_count(10)
+        await expect(links.filter(has_text="chatty/")).to_have_count(0)
+        await button(table, "Requests/s").press("Enter")
+        await expect(links.first).to_have_text("chatty/")
+        await expect(table.get_by_role("columnheader", name="Requests/s")).to_have_attribute("aria-sort", "descending")
+        await button(table, "Prefix").click()
+        await expect(links.nth(1)).to_have_text("file00/")
+        await button(table, "Prefix").click()
+        await expect(links.first).to_have_text("file11/")
+        await console.check_accessibility()
+        await page.close()
 
 
 async def test_other_tokens_get_an_explanation_instead_of_an_error(console: Console, secured_store: Served) -> None:

@@ -61,7 +61,7 @@ async def test_commands_change_the_live_query_the_tables_and_the_timers(console:
     console.allow_statuses(409)
     await fill(commands, {"seat": MARKUP})
     await button(commands, "Run").click()
-    await expect(commands.get_by_role("alert")).to_contain_text(f"(no_such_seat). There is no seat {MARKUP}")
+    await expect(commands.get_by_role("alert")).to_contain_text(f"(no_such_seat). there is no seat {MARKUP}")
     await console.check_accessibility()
     await check_no_markup(page)
 

@@ -207,6 +207,17 @@ async def test_each_nearly_full_limit_is_a_problem_with_its_own_remedy(console: 
     await expect(page.get_by_role("dialog", name="Runbook: OarlockSharedLimit")).to_contain_text("etcdctl role delete")
 
 
+async def test_the_verdict_is_not_healthy_while_a_voter_does_not_count(console: Console, store: Served) -> None:
+    """The member's own rules make the overview from a prepared status, because this state lasts only for a moment."""
+    unheard = overview_observations.peer(0, None, tracked_seconds=0.1)
+    prepared = overview_observations.overview(overview_observations.observe(views={"c": unheard}))
+    await console.page.route("**/v1/overview", lambda route: route.fulfill(json=prepared.model_dump(mode="json")))
+    await console.page.route("**/v1/overview?after=*", lambda _: None)  # The next overview never arrives.
+    page = await console.open(store.url)
+    await expect(verdict(page)).to_contain_text("Degraded: c does not count toward the quorum; tolerates no failures")
+    await expect(page.locator(".overview-problems")).to_contain_text("no contact with the current leader yet")
+
+
 async def test_markup_in_the_overview_stays_text(console: Console, store: Served) -> None:
     """A member rejects markup in its own name, so this test changes the responses on their way to the page."""
 
@@ -226,7 +237,7 @@ async def test_markup_in_the_overview_stays_text(console: Console, store: Served
     await expect(page.get_by_role("list", name="Events")).to_contain_text(MARKUP)
     await expect(page.get_by_text(f"{MARKUP}. {MARKUP}")).to_be_visible()
     await expect(verdict(page)).to_contain_text(MARKUP)
-    await expect(page.get_by_role("link", name="Runbook")).to_have_attribute("href", re.compile(r"^#/overview\?"))
+    await expect(page.get_by_role("link", name="Runbook")).to_have_attribute("href", re.compile(r"^#/\?runbook="))
     await expect(page.get_by_role("main").locator("img, b")).to_have_count(0)
     await expect(health(page)).to_have_text(MARKUP)
 

@@ -89,17 +89,41 @@ async def test_scans_run_only_on_demand_and_their_results_are_kept(console: Cons
     await expect(page.get_by_text("There are no keys and no history")).to_be_visible()
 
 
-async def test_a_dominant_prefix_is_expanded_and_small_entries_are_added_up(console: Console, store: Served) -> None:
+async def test_small_entries_are_added_up(console: Console, store: Served) -> None:
     operations = [{"put": f"many/all/{number:03}", "value": "x"} for number in range(250)]
     (await store.http.post("/v1/batch", json={"operations": operations})).raise_for_status()
-    page = await console.open(store.url, "usage?prefix=many/")
+    page = await console.open(store.url, "usage?prefix=many/all/")
     await button(page, "Scan").click()
-    await expect(column(page, "Sizes", 1)).to_have_text([f"all/{number:03}" for number in range(10)])
+    await expect(column(page, "Sizes", 1)).to_have_text([f"{number:03}" for number in range(10)])
     await button(page, "Show all 201 rows").click()
     await expect(column(page, "Sizes", 1).last).to_have_text("(other)")
     await expect(column(page, "Sizes", 6).last).to_have_text("50")
     await button(page, "History").click()
     await expect(page.get_by_text("History: none.")).to_be_visible()
+
+
+@pytest.mark.parametrize(("root", "suffix"), [("flat/", ""), ("nested/", "/data")])
+async def test_the_map_names_a_prefix_whose_small_keys_fill_the_store(
+    console: Console, store: Served, root: str, suffix: str
+) -> None:
+    for start in range(0, 5000, 250):
+        keys = [f"{root}sessions/{number:036}{suffix}" for number in range(start, start + 250)]
+        operations = [{"put": key, "value": "x"} for key in keys]
+        (await store.http.post("/v1/batch", json={"operations": operations})).raise_for_status()
+    await put(store, f"{root}config", "x")
+    page = await console.open(store.url, f"usage?prefix={root}")
+    await button(page, "Scan").click()
+    await expect(tile(page, "sessions/")).to_be_visible()
+    await expect(column(page, "Sizes", 1)).to_have_text(["sessions/", "config"])
+
+
+async def test_the_large_parts_of_a_dominant_prefix_keep_its_name(console: Console, store: Served) -> None:
+    for key, kib in (("pods/a", 3), ("secrets/a", 5)):
+        await put_kib(store, f"dominant/registry/{key}", kib)
+    page = await console.open(store.url, "usage?prefix=dominant/")
+    await button(page, "Scan").click()
+    await expect(column(page, "Sizes", 1)).to_have_text(["registry/secrets/", "registry/pods/"])
+    await expect(tile(page, "registry/secrets/")).to_be_visible()
 
 
 async def test_unusual_names_stay_text_and_lead_to_the_right_key(console: Console, store: Served) -> None:

@@ -39,7 +39,8 @@ class CallerLoad(Struct):
 
 class PrefixLoad(Struct):
     """The load of one caller on one prefix, which has up to two segments. A null `prefix` stands for the caller's other
-    prefixes. The prefix is empty for keys without a slash, and for requests without a key."""
+    prefixes. The prefix is empty for keys without a slash, and for requests without a key. A prefix with one segment
+    includes the longer prefixes that are too light to be listed."""
 
     caller: str | None
     prefix: str | None

@@ -162,7 +162,12 @@ def test_playground_lends_no_credentials_and_requires_an_administrator(tmp_path:
         admin = {"authorization": f"Bearer {dev.enable_authentication()}"}
         token = dev.http.post("/v1/tokens", json={"name": "reader", "read": [""]}, headers=admin).json()["token"]
         reader = {"authorization": f"Bearer {token}"}
-        for path in ("members/m1/kill", "members/m1/pause", "members/m1/restart", "load/start"):
+        controls = [
+            *(f"members/m1/{verb}" for verb in ("kill", "pause", "resume", "restart")),
+            "load/start",
+            "load/stop",
+        ]
+        for path in controls:
             assert [dev.http.post(f"/playground/{path}", headers=h).status_code for h in ({}, reader)] == [401, 403]
 
         dev.http.post("/playground/load/start", headers=admin).raise_for_status()
@@ -170,8 +175,17 @@ def test_playground_lends_no_credentials_and_requires_an_administrator(tmp_path:
         assert [dev.http.get("/v1/kv/a", headers=h).status_code for h in ({}, reader)] == [401, 200]
         assert [dev.http.put("/v1/kv/a", headers=h).status_code for h in ({}, reader)] == [401, 403]
 
+        created = [dev.http.post("/v1/tokens", json={"name": n, "admin": True}, headers=admin) for n in ("on", "off")]
+        signed_in, revoked = ({"authorization": f"Bearer {response.json()['token']}"} for response in created)
+        for headers in (signed_in, revoked):
+            dev.until(lambda h=headers: dev.http.get("/playground", headers=h).json()["may_control"])
+        dev.http.delete("/v1/tokens/off", headers=admin).raise_for_status()
+        assert dev.http.post("/playground/load/stop", headers=revoked).status_code == 401
+
         dev.http.post("/playground/members/m1/kill", headers=admin).raise_for_status()
-        dev.act("m1", "restart")  # No member could verify a token now.
+        for headers in ({}, reader, revoked):  # No member can verify a token now.
+            assert dev.http.post("/playground/members/m1/restart", headers=headers).status_code == 503
+        dev.http.post("/playground/members/m1/restart", headers=signed_in).raise_for_status()
         wait_for_writes(dev)
 
 

@@ -3,10 +3,12 @@
 Invariants:
 * The result has a limited size (safety rule 33, bounded resources), and the same totals as the input.
 * A caller is ranked by its total, so a flood that is spread over many prefixes is still attributed to its source.
+* Light prefixes are added up by their first segment, so a flood on `sessions/ID/` is still attributed to `sessions/`.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Final
@@ -26,6 +28,8 @@ BYTES_PER_REQUEST: Final = 4 << 10
 MEMORY_BYTES_PER_REQUEST: Final = 64 << 10
 
 IDLE: Final = LoadRates(0, 0, 0, 0, 0, 0)
+
+_BELOW_FIRST_SEGMENT: Final = re.compile(r"(?<=[^/]/).+", re.DOTALL)
 
 
 class Row(Struct, gc=False):
@@ -80,7 +84,7 @@ def by_caller(rows: Iterable[Row]) -> Steps[list[Row]]:
 
 def condense(rows: Iterable[Row]) -> Steps[list[Row]]:
     """Keeps the heaviest callers and their heaviest prefixes, and moves the rest to the rows for all others."""
-    sums = yield from add_up(rows)
+    sums = yield from _merge_light_prefixes(rows)
     totals = yield from by_caller(sums)
     heaviest = yield from _heaviest(MAX_CALLERS, totals, lambda row: row.caller is not None)
     callers = {row.caller for row in heaviest}
@@ -93,6 +97,20 @@ def condense(rows: Iterable[Row]) -> Steps[list[Row]]:
         return Row(row.caller if row.caller in callers else None, None, row.per_second, row.memory_bytes)
 
     return (yield from add_up(map(assign, sums)))
+
+
+def _merge_light_prefixes(rows: Iterable[Row]) -> Steps[list[Row]]:
+    """Adds up the rows, and shortens all prefixes except for the heaviest to their first segment."""
+    sums = yield from add_up(rows)
+    heaviest = yield from _heaviest(MAX_PREFIXES, sums, lambda row: row.prefix is not None)
+    kept = {(row.caller, row.prefix) for row in heaviest}
+
+    def shorten(row: Row) -> Row:
+        if row.prefix is None or (row.caller, row.prefix) in kept:
+            return row
+        return Row(row.caller, _BELOW_FIRST_SEGMENT.sub("", row.prefix), row.per_second, row.memory_bytes)
+
+    return (yield from add_up(map(shorten, sums)))
 
 
 def _heaviest(count: int, rows: Iterable[Row], is_eligible: Callable[[Row], bool]) -> Steps[list[Row]]:

@@ -5,7 +5,7 @@ Every problem is an entry of `oarlock.cluster.problems`. Unlike an alert, a prob
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise
 from typing import Final
@@ -68,6 +68,8 @@ def find_problems(
     symptoms += examine_limits(observation.statuses.values())
     symptoms += examine_duplicates(observation.statuses.values())
     symptoms += examine_partial_failures(observation.statuses.values())
+    explained = {symptom.member for symptom in symptoms if symptom.severity != "notice"}
+    symptoms += _uncounted_voters(observation, explained)
     symptoms.sort(key=lambda found: (_SEVERITIES.index(found.severity), _NAMES.index(found.problem.name)))
     return [_describe(symptom, is_in_pod=bool(observation.own.pod_uid)) for symptom in symptoms]
 
@@ -107,6 +109,18 @@ def _quorum_problems(observation: Observation) -> Iterator[Symptom]:
         and not all(map(observation.is_available, observation.voters))
     ):
         yield Symptom(problems.QUORUM_AT_RISK, None, "One more failure would stop the cluster", "")
+
+
+def _uncounted_voters(observation: Observation, explained: Container[str | None]) -> Iterator[Symptom]:
+    """Reports each voter that lowers the fault tolerance without another problem, so that the verdict is consistent."""
+    if observation.leader is None:
+        return
+    remedy = "This is normal for a moment after an election or a restart. Otherwise, check its network and its disk."
+    problem = replace(problems.MEMBER_ISOLATED, on_hosts=remedy, on_kubernetes=remedy)
+    for report in observation.reports:
+        if report.id in observation.voters and report.id not in explained and not observation.is_available(report.id):
+            reason = sentence(observation.standings.members[report.id].reason)
+            yield Symptom(problem, report.id, f"{report.name} does not count toward the quorum", reason)
 
 
 def _machine_problems(observation: Observation) -> Iterator[Symptom]:

@@ -2,7 +2,7 @@
 
 Invariants:
 * The number of rows is limited (safety rule 33, bounded resources). Further requests are still counted, in the rows for
-  other prefixes and other callers.
+  first segments, other prefixes and other callers.
 * The names of callers and keys are for administrators and the member's log. They never appear in a metric.
 """
 
@@ -24,12 +24,14 @@ from oarlock.runtime.sharing.usage import RequestUsage
 
 PERIOD_SECONDS: Final = 2.0  # A short period lets a report show a new flood at its true rate.
 PERIODS: Final = 30
-MAX_ROWS: Final = 1000  # per period; as many callers again can have a row for their other prefixes
+MAX_ROWS: Final = 1000  # per period; as many rows again are for first segments and for callers' other prefixes
+MAX_FIRST_SEGMENTS: Final = 100
 SLOW_SECONDS: Final = 0.5
 SLOW_LOG_SECONDS: Final = 1.0  # the shortest interval between two reports of slow requests
 KEPT_SLOW_REQUESTS: Final = 60
 
 _match_prefix: Final[Callable[[bytes], Any]] = re.compile(rb"/?(?:[^/]{0,64}+/){0,2}").match
+_match_first_segment: Final[Callable[[bytes], Any]] = re.compile(rb"/?(?:[^/]*+/)?").match
 
 RowKey: TypeAlias = tuple[Any, bytes | None]
 """The caller's name and the first two segments of the key. None stands for those that have no row of their own."""
@@ -114,7 +116,9 @@ class LoadTable:
             self.periods.append((now, self._rows))
         rows = self._rows
         if key not in rows and len(rows) >= MAX_ROWS:
-            key = (key[0], None)
+            key = (key[0], _match_first_segment(key[1] or b"")[0])
+            if key not in rows and len(rows) >= MAX_ROWS + MAX_FIRST_SEGMENTS:
+                key = (key[0], None)
             if key not in rows and len(rows) >= 2 * MAX_ROWS:
                 key = (None, None)
         if key not in rows:

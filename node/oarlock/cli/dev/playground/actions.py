@@ -26,14 +26,6 @@ class Action(StrEnum):
     RESTART = "restart"
 
 
-def is_disruptive(action: Action, process: MemberProcess) -> bool:
-    """Returns True if the action kills, pauses or restarts a member.
-
-    Returns False if it only resumes a paused member, or starts a member that is down.
-    """
-    return not (action is Action.RESUME or (action is Action.RESTART and process.child is None))
-
-
 class Actions:
     def __init__(self, members: Members) -> None:
         self._members = members

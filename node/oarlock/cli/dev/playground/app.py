@@ -1,9 +1,7 @@
 """Routes the HTTP requests that arrive on the playground's port.
 
 * `/console/` has the console's files, and `/v1/` is forwarded to a member.
-* `/playground` has the controls. If the cluster requires tokens, a control that disrupts a member requires an
-  administrator's token. You need no token to resume a paused member or to start a member that is down. These two
-  controls must work even if no member is running to verify a token.
+* `/playground` has the controls. If the cluster requires tokens, every control requires an administrator's token.
 
 The port listens on loopback by default, but a page from any site can make the user's browser send requests to it.
 `check_host` and `check_origin` therefore decide which requests may reach the playground.
@@ -23,11 +21,11 @@ from oarlock.api.http.errors import ApiError, Headers
 from oarlock.api.http.request_body import read_body
 from oarlock.api.http.request_headers import is_cross_origin
 from oarlock.cli.dev.members import HOST, MemberProcess, Members
-from oarlock.cli.dev.playground.actions import Action, Actions, is_disruptive
+from oarlock.cli.dev.playground.actions import Action, Actions
+from oarlock.cli.dev.playground.administrators import Administrators
 from oarlock.cli.dev.playground.forwarding import Forwarder
 from oarlock.cli.dev.playground.load import RATE, SECONDS, Load, LoadReport, Workload, workload_for
 from oarlock.cli.dev.probe_messages import LoadedClass
-from oarlock.client.diagnostics import problem_of
 from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.long_operations import Disconnected
@@ -51,6 +49,7 @@ class PlaygroundView(msgspec.Struct, frozen=True):
     term: int
     workload: str | None
     load: LoadReport
+    may_control: bool | None
 
 
 class PlaygroundApp:
@@ -66,6 +65,7 @@ class PlaygroundApp:
         self._current_class, self._port = current_class, port
         self._console = ConsoleApp(self._settings)
         self._load = Load(forwarder)
+        self._administrators = Administrators(forwarder)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         path: str = scope["path"]
@@ -75,12 +75,15 @@ class PlaygroundApp:
                 await self._console(scope, receive, send)
                 return
             check_origin(scope)
+            credentials = [(name, value) for name, value in scope["headers"] if name == b"authorization"]
+            if self._members.requires_tokens:
+                self._administrators.learn(credentials)
             if path.startswith("/v1/") or path == "/openapi.json":
                 body = await read_body(scope, receive, CEILING_REQUEST_BYTES, RequestUsage(), HttpCounts())
                 await self._forwarder.forward(scope, body, receive, send)
             else:
-                await self._control(scope)
-                await respond(send, 200, [JSON, NO_STORE], msgspec.json.encode(self._view()))
+                await self._control(scope, credentials)
+                await respond(send, 200, [JSON, NO_STORE], msgspec.json.encode(self._view(credentials)))
         except ApiError as error:
             await respond_problem(send, error, [])
         except Disconnected:
@@ -96,16 +99,14 @@ class PlaygroundApp:
         loaded = self._current_class()
         return workload_for(loaded.examples if loaded is not None else None)
 
-    async def _control(self, scope: Scope) -> None:
+    async def _control(self, scope: Scope, credentials: Headers) -> None:
         """Handles a `/playground` request, which may act on a member, or start or stop the load. Raises ApiError."""
-        credentials = [(name, value) for name, value in scope["headers"] if name == b"authorization"]
         match scope["method"], scope["path"].split("/")[1:]:
             case "GET", ["playground"]:
                 pass
             case "POST", ["playground", "members", name, verb] if verb in tuple(Action):
                 process = self._process(name)
-                if is_disruptive(Action(verb), process):
-                    await self._check_admin(credentials)
+                await self._check_admin(credentials)
                 await self._actions.request(Action(verb), process)
             case "POST", ["playground", "load", "start"]:
                 if (workload := self._workload()) is None:
@@ -113,6 +114,7 @@ class PlaygroundApp:
                 await self._check_admin(credentials)
                 self._load.start(workload, credentials)
             case "POST", ["playground", "load", "stop"]:
+                await self._check_admin(credentials)
                 self._load.stop()
             case _:
                 raise ApiError("no_such_route", "this port serves the console; open /console/ in a browser")
@@ -125,22 +127,10 @@ class PlaygroundApp:
         raise ApiError("no_such_route", f"there is no such member; choose one of {names}")
 
     async def _check_admin(self, credentials: Headers) -> None:
-        """Checks that the request has an administrator token, if the cluster requires tokens.
+        if self._members.requires_tokens:
+            await self._administrators.require(credentials)
 
-        To test the token, this method sends it to a member in a `GET /v1/tokens` request. Only an administrator may
-        make that request.
-        """
-        if not self._members.requires_tokens:
-            return
-        response = await self._forwarder.call("GET", b"/v1/tokens", credentials)
-        if not response.is_success:
-            problem = problem_of(response)
-            reason = (
-                f"this control requires an administrator's token, which a member must verify: {problem.get('detail')}"
-            )
-            raise ApiError(problem["code"], reason, status=response.status_code)
-
-    def _view(self) -> PlaygroundView:
+    def _view(self, credentials: Headers) -> PlaygroundView:
         processes, workload = self._members.processes, self._workload()
         statuses = [
             last_status
@@ -151,7 +141,9 @@ class PlaygroundApp:
         leader = next((s.name for s in statuses if s.role is Role.LEADER and s.term == term), None)
         limits = f"{RATE} per second for up to {SECONDS // 60} minutes"
         description = f"{workload.description}, {limits}" if workload is not None else None
-        return PlaygroundView([_member_view(p) for p in processes], leader, term, description, self._load.report)
+        may_control = self._administrators.last_verdict(credentials) if self._members.requires_tokens else True
+        members = [_member_view(process) for process in processes]
+        return PlaygroundView(members, leader, term, description, self._load.report, may_control)
 
 
 def _member_view(process: MemberProcess) -> MemberView:

@@ -23,18 +23,21 @@ RATE = 20
 SECONDS = 300
 KEYS = 10
 KEY_PREFIX = "playground/"
+REJECTED = 409
 
 
 class Workload(msgspec.Struct, frozen=True):
     """The writes that the load generator sends. It cycles through the paths in `targets`.
 
-    If `body` is None, each write sends its own sequence number as the body.
+    If `body` is None, each write sends its own sequence number as the body. `fallback` takes over once the state
+    machine rejects a write.
     """
 
     description: str
     method: str
     targets: tuple[str, ...]
     body: bytes | None
+    fallback: Workload | None = None
 
 
 class LoadReport(msgspec.Struct):
@@ -53,17 +56,20 @@ class LoadReport(msgspec.Struct):
 def workload_for(examples: Iterable[Example] | None) -> Workload | None:
     """Returns the writes for the load generator to send.
 
-    For a custom state machine, the workload repeats the first command in `examples`. The result is None if there is no
-    such command. For the key-value store, `examples` is None, and the workload writes keys.
+    For a custom state machine, the workload repeats the first command in `examples`. Many commands succeed only once,
+    such as one that opens an account, so each further command is the fallback of the previous command. The result is
+    None if there is no command. For the key-value store, `examples` is None, and the workload writes keys.
     """
     if examples is None:
         targets = tuple(f"/v1/kv/{KEY_PREFIX}{number}" for number in range(KEYS))
         return Workload(f"writes to keys below {KEY_PREFIX}", "PUT", targets, None)
-    for target, body in examples:
-        if target.startswith(COMMANDS):
-            description = f"calls of the command {target.removeprefix(COMMANDS)} {body or ''}".rstrip()
-            return Workload(description, "POST", (target,), (body or "").encode())
-    return None
+    workload: Workload | None = None
+    for target, body in reversed([example for example in examples if example.target.startswith(COMMANDS)]):
+        description = f"calls of the command {target.removeprefix(COMMANDS)} {body or ''}".rstrip()
+        if workload is not None:
+            description += f" and, after a rejection, {workload.description}"
+        workload = Workload(description, "POST", (target,), (body or "").encode(), workload)
+    return workload
 
 
 class Load:
@@ -96,8 +102,9 @@ class Load:
     async def _write(self, workload: Workload, credentials: Headers, report: LoadReport) -> None:
         """Sends writes at a steady rate, and stops if a member returns an error that is not temporary."""
         acknowledged_at = time.monotonic()
-        for number, target in enumerate(itertools.cycle(workload.targets), 1):
+        for number in itertools.count(1):
             started = time.monotonic()
+            target = workload.targets[(number - 1) % len(workload.targets)]
             body = b"%d" % number if workload.body is None else workload.body
             try:
                 response = await self._forwarder.call(workload.method, target.encode(), credentials, body)
@@ -107,6 +114,8 @@ class Load:
             report.longest_gap_seconds = max(report.longest_gap_seconds, round(now - acknowledged_at, 2))
             if response is not None and response.is_success:
                 report.acknowledged, acknowledged_at = report.acknowledged + 1, now
+            elif response is not None and response.status_code == REJECTED and workload.fallback is not None:
+                workload = workload.fallback
             else:
                 report.failed += 1
                 if response is not None and response.status_code not in (429, 503, 504):

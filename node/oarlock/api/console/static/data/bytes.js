@@ -5,10 +5,11 @@
  * belongs to an invisible character, and `\\` stands for a backslash. Different keys therefore have different texts.
  */
 
+import { replaceInvisible } from "./invisible.js";
+
 /** @typedef {Uint8Array<ArrayBuffer>} Bytes */
 
 const DECODER = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
-const INVISIBLE = /(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}]/gu;
 
 /**
  * Encodes text as UTF-8. Throws if the text has a lone surrogate, which TextEncoder would silently replace.
@@ -107,7 +108,7 @@ function showBytes(key) {
 
 /** @param {string} text */
 export function showInvisible(text) {
-  return text.replace(INVISIBLE, (character) => toHex(utf8(character), "\\x"));
+  return replaceInvisible(text, (character) => toHex(utf8(character), "\\x"));
 }
 
 /**

@@ -19,7 +19,7 @@ export function isJson(text) {
 }
 
 /**
- * Indents valid JSON. Only the white space between its tokens changes.
+ * Indents valid JSON. Only the white space between its tokens changes, so a final newline stays.
  * @param {string} text
  */
 export function indentJson(text) {
@@ -38,7 +38,7 @@ export function indentJson(text) {
     if (token === ",") return token + newLine();
     return token === ":" ? ": " : token;
   });
-  return parts.join("");
+  return parts.join("") + text.slice(text.trimEnd().length);
 }
 
 /**

@@ -42,7 +42,7 @@ export function preview(summary) {
     const digits = `${toHex(head.subarray(0, 12), " ")}${summary.size > 12 ? " …" : ""}`;
     return h("span", { class: "data-preview muted" }, `binary:${digits}`);
   }
-  const line = showInvisible(text.replace(/[ \t\r\n]+/g, " ").trim());
+  const line = text.replace(/[^\p{Zs}\t\r\n]+/gu, (word) => showInvisible(word)).replace(/\r\n?|\n/g, "↵");
   return h("span", { class: "data-preview" }, line, head.length < summary.size && "…");
 }
 

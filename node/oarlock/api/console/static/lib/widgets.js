@@ -11,6 +11,9 @@ import { href } from "./routes.js";
 /** The attributes of a text control whose content the browser must not correct or remember. */
 export const VERBATIM = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
 
+const REJECTED = 409;
+const MACHINE_CODES = ["invalid_argument", "machine_error", "not_yet"];
+
 let lastId = 0;
 
 /**
@@ -30,16 +33,25 @@ export function notice(tone, ...children) {
 }
 
 /**
- * Shows an error's message as a sentence, after an optional summary. If there is no leader, links to the overview.
+ * Shows an error's message after an optional summary. If there is no leader, links to the overview.
  * @param {unknown} error
  * @param {string} [summary]
  * @param {Tone} [tone]
  */
 export function errorNotice(error, summary = "", tone = "bad") {
-  const message = messageOf(error).replace(/^[a-z]+ /, (word) => word[0].toUpperCase() + word.slice(1));
   const lacksLeader = error instanceof ApiError && error.code === "no_leader";
   const link = lacksLeader && [" ", h("a", { href: href("overview") }, "Open the overview"), " to find the cause."];
-  return notice(tone, summary && h("strong", {}, summary, " "), message.replace(/\.?$/, "."), link);
+  return notice(tone, summary && h("strong", {}, summary, " "), errorText(error), link);
+}
+
+/**
+ * Returns Oarlock's own message as a sentence. A message that a state machine may have written stays as it is.
+ * @param {unknown} error
+ */
+function errorText(error) {
+  const message = messageOf(error);
+  if (error instanceof ApiError && (error.status === REJECTED || MACHINE_CODES.includes(error.code))) return message;
+  return message.replace(/^[a-z]+ /, (word) => word[0].toUpperCase() + word.slice(1)).replace(/\.?$/, ".");
 }
 
 /**

@@ -2,11 +2,12 @@
 
 import { keepUpdated } from "../../data/live.js";
 import { showPages } from "../../data/pages.js";
-import { choiceButtons, rankedTable } from "../../data/ranking.js";
+import { choiceButtons } from "../../data/ranking.js";
 import { getJson } from "../../lib/api.js";
 import { h, update } from "../../lib/dom.js";
 import { formatTime } from "../../lib/format.js";
 import { notice } from "../../lib/widgets.js";
+import { sortableTable } from "./sorting.js";
 import { loadTables } from "./tables.js";
 
 const PERIODS = [5, 15, 60].map((seconds) => ({ title: `${seconds} s`, seconds }));
@@ -30,7 +31,7 @@ export function mount(root, context) {
  * @param {AbortSignal} signal
  */
 function loadPage(hasKeys, signal) {
-  const tables = loadTables(hasKeys).map((one) => ({ ...one, ...rankedTable(one.title, one.columns, one.empty) }));
+  const tables = loadTables(hasKeys).map((one) => ({ ...one, ...sortableTable(one) }));
   const missing = h("div", { class: "data-messages stack" });
   const updated = h("span", { class: "hint" });
   const pause = h("button", { type: "button", onclick: () => setPaused(!isPaused) }, "Pause");
@@ -40,7 +41,7 @@ function loadPage(hasKeys, signal) {
   const live = keepUpdated(signal, async (running) => {
     if (isPaused) return 0;
     const load = await getJson("v1/load", { query: { seconds: period.seconds }, signal: running });
-    for (const table of tables) table.show(table.rows(load));
+    for (const table of tables) table.show(table.items(load));
     update(missing, load.members.map(failureNotice));
     update(updated, `Updated at ${formatTime(load.time_ms)}`);
     return EXTRA_WAIT_SECONDS;

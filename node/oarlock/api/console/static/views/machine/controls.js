@@ -24,6 +24,7 @@ import { field, VERBATIM } from "../../lib/widgets.js";
  * @property {string} path The name in error messages, such as `flag.users[1]`.
  * @property {string | undefined} initial The JSON of the initial value.
  * @property {boolean} optional
+ * @property {boolean} [nullable]
  * @property {number} depth
  */
 
@@ -108,7 +109,20 @@ function text(schema, slot) {
   const form = schema.get("format") ?? schema.get("contentEncoding");
   const kind = EXAMPLES.has(form) ? `Text such as ${EXAMPLES.get(form)}` : form ? `Text (${form})` : "Text";
   const element = field(slot.label, area, hint(schema, slot, kind));
-  return { element, read: () => JSON.stringify(area.value) };
+  if (!slot.optional && !slot.nullable) return { element, read: () => JSON.stringify(area.value) };
+
+  // A blank field could mean either no value or empty text, so the user has to ask for empty text.
+  const box = h("input", {
+    type: "checkbox",
+    checked: slot.initial === '""',
+    "aria-label": `Send empty text as ${slot.path}`,
+  });
+  const question = h("label", { class: "hint", hidden: area.value !== "" }, box, " Send empty text");
+  area.addEventListener("input", () => {
+    question.hidden = area.value !== "";
+  });
+  element.append(question);
+  return { element, read: () => (area.value !== "" || box.checked ? JSON.stringify(area.value) : undefined) };
 }
 
 /**
@@ -174,7 +188,7 @@ function json(schema, slot) {
  */
 function nullable(schema, slot) {
   const isNull = slot.initial === "null";
-  const inner = control(schema, isNull ? { ...slot, initial: undefined, optional: false } : slot);
+  const inner = control(schema, { ...slot, nullable: true, ...(isNull && { initial: undefined, optional: false }) });
   const holder = h("fieldset", { class: "data-fields" }, inner.element);
   function toggle() {
     holder.disabled = box.checked;

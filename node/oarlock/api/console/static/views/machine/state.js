@@ -1,6 +1,7 @@
 /** Shows the tables, the values and the pending timers to administrators. */
 
 import { showInvisible } from "../../data/bytes.js";
+import { replaceInvisible } from "../../data/invisible.js";
 import { fieldsOf, indentJson, itemsOf } from "../../data/json_text.js";
 import { keepUpdated, pagedTable } from "../../data/live.js";
 import { getJson, requestText } from "../../lib/api.js";
@@ -73,7 +74,7 @@ function rowsTable({ name, kind }, first, signal) {
     const { items, next, count } = await readPage(`v1/tables/${encodeURIComponent(name)}`, query, "rows", running);
     const rows = items.map((row) => {
       const [key, value] = [row.get("key"), storedCell(row, "value")];
-      return { id: key ?? "", cells: key ? [jsonCell(key), value] : [value] };
+      return { id: key ?? "", cells: key ? [jsonCell(replaceInvisible(key, jsonEscape)), value] : [value] };
     });
     return { rows, next, summary: kind === "table" ? formatCount(count, "row") : "" };
   }
@@ -162,6 +163,11 @@ export function storedCell(row, name) {
   const text = row.get(name);
   if (text !== undefined) return jsonCell(text);
   return h("span", { class: "muted" }, `Too large to show (${formatBytes(Number(row.get("size")))})`);
+}
+
+/** @param {string} character */
+function jsonEscape(character) {
+  return character.replace(/./gs, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`);
 }
 
 /** @param {string} text */

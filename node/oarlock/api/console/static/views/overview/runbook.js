@@ -1,7 +1,7 @@
-/** Shows a section of the runbook in a dialog. The address `#/overview?runbook=SECTION` selects the section. */
+/** Shows a section of the runbook in a dialog. The parameter `runbook` of the current view selects it. */
 
 import { h, replace } from "../../lib/dom.js";
-import { href } from "../../lib/routes.js";
+import { href, parseRoute } from "../../lib/routes.js";
 import { SECTIONS } from "./runbook_sections.js";
 
 /** @typedef {string | {code: string} | {strong: string} | {link: string, target: string}} Span */
@@ -12,9 +12,12 @@ const CONVENTIONS =
   "NAME is the name of the RaftCluster. The oarlock commands are for clusters without Kubernetes, and need" +
   " OARLOCK_TOKEN_FILE and OARLOCK_PEERS. Paths that start with docs/ are pages of the manual.";
 
-/** @param {string} section */
+/**
+ * Returns an address in the current view, which is the Overview or the playground.
+ * @param {string} [section] Without a section, the dialog is closed.
+ */
 export function runbookHref(section) {
-  return href("overview", { runbook: section });
+  return href(parseRoute(location.hash).name, { runbook: section });
 }
 
 /**
@@ -26,7 +29,7 @@ export function runbookDialog(signal, onKubernetes) {
   let isSelected = false;
 
   function closed() {
-    if (isSelected && !element.open && !signal.aborted) location.replace(href("overview"));
+    if (isSelected && !element.open && !signal.aborted) location.replace(runbookHref());
   }
 
   /** @param {URLSearchParams} params */

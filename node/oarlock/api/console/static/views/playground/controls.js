@@ -12,6 +12,7 @@ const PROCESS_BADGES = {
   restarting: ["neutral", "Restarting"],
   paused: ["warn", "Paused"],
   stopped: ["bad", "Stopped"],
+  unknown: ["neutral", "Unknown"],
 };
 
 /**
@@ -60,13 +61,14 @@ export function memberControls(name, act) {
     /**
      * @param {Member} member
      * @param {boolean} leads
+     * @param {boolean} available False if no control can be used.
      */
-    show({ process }, leads) {
+    show({ process }, leads, available) {
       paused = process === "paused";
       update(status, h("strong", {}, name), leads ? badge("info", "Leader") : badge(...PROCESS_BADGES[process]));
-      kill.show("Kill", process !== "stopped");
-      pause.show(paused ? "Resume" : "Pause", process !== "stopped" && process !== "restarting");
-      restart.show("Restart", process !== "restarting");
+      kill.show("Kill", available && process !== "stopped");
+      pause.show(paused ? "Resume" : "Pause", available && process !== "stopped" && process !== "restarting");
+      restart.show("Restart", available && process !== "restarting");
     },
   };
 }

@@ -5,10 +5,10 @@ import { h, replace, update } from "../../lib/dom.js";
 import { errorNotice } from "../../lib/widgets.js";
 import { mount as mountOverview } from "../overview/index.js";
 import { control, memberControls } from "./controls.js";
-import { describeCluster, describeLoad } from "./wording.js";
+import { describeCluster, describeLoad, describePermission, UNKNOWN_STATUS } from "./wording.js";
 
 /**
- * @typedef {{name: string, process: "running" | "starting" | "restarting" | "paused" | "stopped"}} Member
+ * @typedef {{name: string, process: "running" | "starting" | "restarting" | "paused" | "stopped" | "unknown"}} Member
  * @typedef {{running: boolean, acknowledged: number, failed: number, longest_gap_seconds: number, error: string}} Load
  */
 
@@ -19,6 +19,7 @@ import { describeCluster, describeLoad } from "./wording.js";
  * @property {number} term
  * @property {string | null} workload The requests that the load sends, or null if the class has no suitable command.
  * @property {Load} load The progress of the latest load.
+ * @property {boolean | null} may_control Null if no member has verified the token yet.
  */
 
 const POLL_SECONDS = 0.3;
@@ -33,6 +34,7 @@ export async function mount(root, context) {
   /** @type {Playground} */
   let state = await readUntilDone(read, signal, (error) => update(root, h("h1", {}, "Playground"), errorNotice(error)));
   let formerLeader = ""; // The leader that the user has most recently disrupted.
+  let isCurrent = true; // This is false while `oarlock dev` does not respond.
   let actions = 0; // This counts the starts and ends of actions, so that a poll cannot show an older state.
 
   /** @param {string} path */
@@ -62,14 +64,23 @@ export async function mount(root, context) {
   const members = state.members.map(({ name }) => memberControls(name, (action) => actOn(name, action)));
   const summary = h("p", { role: "status" });
   const loadSummary = h("p", { class: "muted playground-load" });
+  const permission = h("p", { class: "muted" });
   const failure = h("div");
 
   function show() {
-    killLeader.show("Kill the leader", state.leader !== null);
-    load.show(state.load.running ? "Stop the load" : "Start a load", state.workload !== null);
-    for (const [index, member] of state.members.entries()) members[index].show(member, member.name === state.leader);
-    update(summary, describeCluster(state, formerLeader));
-    update(loadSummary, describeLoad(state));
+    const available = isCurrent && state.may_control === true;
+    killLeader.show("Kill the leader", available && state.leader !== null);
+    load.show(state.load.running ? "Stop the load" : "Start a load", available && state.workload !== null);
+    for (const [index, { name, process }] of state.members.entries()) {
+      members[index].show(
+        { name, process: isCurrent ? process : "unknown" },
+        isCurrent && name === state.leader,
+        available,
+      );
+    }
+    update(summary, isCurrent ? describeCluster(state, formerLeader) : UNKNOWN_STATUS);
+    update(loadSummary, isCurrent && describeLoad(state));
+    update(permission, isCurrent && describePermission(state));
   }
 
   const overview = h("div", { class: "view view-overview" });
@@ -90,6 +101,7 @@ export async function mount(root, context) {
         members.map((member) => member.element),
       ),
       loadSummary,
+      permission,
       failure,
     ),
     overview,
@@ -100,9 +112,13 @@ export async function mount(root, context) {
     const before = actions;
     const latest = await read();
     if (before === actions) state = latest;
+    isCurrent = true;
     show();
   }
-  const onError = () => update(summary, "oarlock dev is not responding. Check its terminal.");
+  function onError() {
+    isCurrent = false;
+    show();
+  }
   void poll(refresh, { seconds: POLL_SECONDS, signal, onError });
   await mountOverview(overview, context);
 }

@@ -4,6 +4,8 @@ import { formatCount, formatNumber } from "../../lib/format.js";
 
 /** @import { Playground } from "./index.js" */
 
+export const UNKNOWN_STATUS = "Status unknown: oarlock dev is not responding. Check its terminal.";
+
 /**
  * @param {Playground} state
  * @param {string} formerLeader The leader that the user has most recently disrupted, or an empty string.
@@ -28,4 +30,10 @@ export function describeLoad({ workload, load }) {
   const counts = `${formatCount(load.acknowledged, "write")} acknowledged, ${formatNumber(load.failed)} failed`;
   const gap = `The longest wait for a successful write was ${formatNumber(load.longest_gap_seconds, 2)} s.`;
   return `${load.running ? "Load running" : "Load stopped"}: ${counts}. ${gap}`;
+}
+
+/** @param {Playground} state */
+export function describePermission({ may_control }) {
+  if (may_control === null) return "The controls are unavailable until a member has verified your token.";
+  return may_control ? "" : "Only an administrator can use these controls.";
 }

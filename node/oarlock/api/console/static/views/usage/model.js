@@ -26,6 +26,8 @@ import { formatBytes, formatCount } from "../../lib/format.js";
  */
 
 const DOMINANT_SHARE = 0.99;
+const LARGE_PART_SHARE = 0.01;
+const MAX_UNNAMED_SHARE = 0.1;
 
 /** @type {Measure} */
 export const TOTAL = { title: "Total size", of: (entry) => entry.liveBytes + entry.historyBytes, format: formatBytes };
@@ -55,14 +57,25 @@ export function parseEntry(json) {
 }
 
 /**
- * Replaces a child that holds almost everything, such as Kubernetes' `/registry/`, with its own children.
+ * Replaces a child that holds almost everything, such as Kubernetes' `/registry/`, with its own children. A child that
+ * consists of many small parts stays, because its name would disappear in the entry `other`.
  * @param {Entry} root
  * @returns {Entry}
  */
 export function expandDominantChild(root) {
   const dominant = root.children.find((child) => TOTAL.of(child) >= DOMINANT_SHARE * TOTAL.of(root));
-  if (!dominant?.children.length) return root;
+  if (!dominant || !MEASURES.every((measure) => consistsOfLargeParts(dominant, measure))) return root;
   return { ...root, children: root.children.flatMap((child) => (child === dominant ? child.children : child)) };
+}
+
+/**
+ * @param {Entry} entry
+ * @param {Measure} measure
+ */
+function consistsOfLargeParts(entry, measure) {
+  const whole = measure.of(entry);
+  const small = ranked(entry.children, measure, LARGE_PART_SHARE * whole).find(({ kind }) => kind === "other");
+  return entry.children.length > 0 && (!small || measure.of(small) <= MAX_UNNAMED_SHARE * whole);
 }
 
 /**
