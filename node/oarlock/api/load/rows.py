@@ -84,33 +84,29 @@ def by_caller(rows: Iterable[Row]) -> Steps[list[Row]]:
 
 def condense(rows: Iterable[Row]) -> Steps[list[Row]]:
     """Keeps the heaviest callers and their heaviest prefixes, and moves the rest to the rows for all others."""
-    sums = yield from _merge_light_prefixes(rows)
+    sums = yield from add_up(rows)
     totals = yield from by_caller(sums)
     heaviest = yield from _heaviest(MAX_CALLERS, totals, lambda row: row.caller is not None)
     callers = {row.caller for row in heaviest}
-    heaviest = yield from _heaviest(MAX_PREFIXES, sums, lambda row: row.caller in callers and row.prefix is not None)
+    sums = yield from _merge_light_prefixes(sums, callers, lambda prefix: _BELOW_FIRST_SEGMENT.sub("", prefix))
+    return (yield from _merge_light_prefixes(sums, callers, lambda _: None))
+
+
+def _merge_light_prefixes(
+    rows: list[Row], callers: set[str | None], shorten: Callable[[str], str | None]
+) -> Steps[list[Row]]:
+    """Keeps the heaviest prefixes of `callers`, shortens their other prefixes, and adds up all other callers."""
+    heaviest = yield from _heaviest(MAX_PREFIXES, rows, lambda row: row.caller in callers and row.prefix is not None)
     kept = {(row.caller, row.prefix) for row in heaviest}
 
     def assign(row: Row) -> Row:
-        if (row.caller, row.prefix) in kept:
-            return row
-        return Row(row.caller if row.caller in callers else None, None, row.per_second, row.memory_bytes)
-
-    return (yield from add_up(map(assign, sums)))
-
-
-def _merge_light_prefixes(rows: Iterable[Row]) -> Steps[list[Row]]:
-    """Adds up the rows, and shortens all prefixes except for the heaviest to their first segment."""
-    sums = yield from add_up(rows)
-    heaviest = yield from _heaviest(MAX_PREFIXES, sums, lambda row: row.prefix is not None)
-    kept = {(row.caller, row.prefix) for row in heaviest}
-
-    def shorten(row: Row) -> Row:
+        if row.caller not in callers:
+            return Row(None, None, row.per_second, row.memory_bytes)
         if row.prefix is None or (row.caller, row.prefix) in kept:
             return row
-        return Row(row.caller, _BELOW_FIRST_SEGMENT.sub("", row.prefix), row.per_second, row.memory_bytes)
+        return Row(row.caller, shorten(row.prefix), row.per_second, row.memory_bytes)
 
-    return (yield from add_up(map(shorten, sums)))
+    return (yield from add_up(map(assign, rows)))
 
 
 def _heaviest(count: int, rows: Iterable[Row], is_eligible: Callable[[Row], bool]) -> Steps[list[Row]]:

@@ -10,7 +10,7 @@ from oarlock.api.load.report import LoadReport, recent_rows
 from oarlock.api.load.response import MAX_SLOW_REQUESTS, load_response
 from oarlock.api.load.rows import IDLE, MAX_CALLERS, MAX_PREFIXES, STEP_ROWS, Row, condense
 from oarlock.runtime.metrics import Counters
-from oarlock.runtime.sharing.load import KEPT_SLOW_REQUESTS, LoadTable
+from oarlock.runtime.sharing.load import KEPT_SLOW_REQUESTS, MAX_ROWS, LoadTable
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.long_operations import complete
 from oarlock.wire.load_models import DEFAULT_SECONDS, MAX_SECONDS, MIN_SECONDS, LoadResponse, SlowRequestReport
@@ -56,6 +56,16 @@ def test_flood_appears_at_its_rate_within_seconds_and_then_disappears(table: Loa
 def test_steady_rate_does_not_depend_on_the_window_or_the_uptime(table: LoadTable, seconds: int, uptime: float) -> None:
     send(table, 50, 0, uptime)
     assert request_rate(table, seconds, uptime) == pytest.approx(50, rel=0.02)
+
+
+@pytest.mark.parametrize("first_segment", ["sessions/", "/sessions/"])
+def test_load_on_many_light_prefixes_is_attributed_to_their_first_segment(table: LoadTable, first_segment: str) -> None:
+    keys = [f"{first_segment}{number}/data" for number in range(3 * MAX_ROWS)]
+    for key in [*["app/config/a"] * 100, *keys]:
+        table.record(RequestUsage(key=key.encode()), "Put", False, 0.5, 0.5)
+    first, second, *_ = merged(list(recent_rows(table, 5, 1))).prefixes
+    assert (first.prefix, second.prefix) == (first_segment, "app/config/")
+    assert first.share > 0.9
 
 
 def test_table_may_change_while_it_is_read(table: LoadTable) -> None:

@@ -36,6 +36,11 @@ VERDICTS = [
     (observe("ab", learners="c"), "healthy", "Healthy: tolerates no failures with 2 voters"),
     (observe("abcde", outgoing="abc"), "healthy", "Healthy: tolerates 1 failure"),
     (observe(c=DOWN), "warning", "Degraded: c is unreachable; tolerates no failures"),
+    (
+        observe(views={"c": peer(0, None, tracked_seconds=0.1)}),
+        "warning",
+        "Degraded: c does not count toward the quorum; tolerates no failures",
+    ),
     (observe(learners="d", d=DOWN), "warning", "Degraded: d is unreachable; tolerates 1 failure"),
     (
         observe("abcde", b=LOW, c=DOWN),
