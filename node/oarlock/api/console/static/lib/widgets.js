@@ -12,7 +12,7 @@ import { href } from "./routes.js";
 export const VERBATIM = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
 
 const REJECTED = 409;
-const MACHINE_CODES = ["invalid_argument", "machine_error", "not_yet"];
+const MACHINE_CODES = ["invalid_argument", "not_yet"];
 
 let lastId = 0;
 
