@@ -164,6 +164,8 @@ async def test_forms_send_exactly_the_values_that_they_show(console: Console, ma
     await queries.get_by_label("note is null").uncheck()
     await queries.get_by_label("urgent").select_option("true")
     await fill(queries, {"title": ""})
+    for name in ("note", "title"):
+        await queries.get_by_label(f"Send empty text as {name}").check()
     for name in ("Add to garden.tree.children", "Add to tags", "Remove tags[1]"):
         await button(queries, name).click()
     await button(queries, "Watch").click()

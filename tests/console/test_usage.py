@@ -123,7 +123,7 @@ async def test_the_large_parts_of_a_dominant_prefix_keep_its_name(console: Conso
     page = await console.open(store.url, "usage?prefix=dominant/")
     await button(page, "Scan").click()
     await expect(column(page, "Sizes", 1)).to_have_text(["registry/secrets/", "registry/pods/"])
-    await expect(page.get_by_role("figure", name="Treemap")).to_contain_text("registry/secrets/")
+    await expect(tile(page, "registry/secrets/")).to_be_visible()
 
 
 async def test_unusual_names_stay_text_and_lead_to_the_right_key(console: Console, store: Served) -> None:

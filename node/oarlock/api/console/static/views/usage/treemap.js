@@ -5,12 +5,11 @@
  */
 
 import { showKey } from "../../data/bytes.js";
-import { SLASH } from "../../data/path.js";
 import { h, replace } from "../../lib/dom.js";
 import { formatBytes, formatCount } from "../../lib/format.js";
 import { href } from "../../lib/routes.js";
 import { squarify } from "./layout.js";
-import { ranked, TOTAL, viewOf } from "./model.js";
+import { omittedBytes, ranked, TOTAL, viewOf } from "./model.js";
 
 /** @import { Box } from "./layout.js" */
 /** @import { Entry, Measure } from "./model.js" */
@@ -70,10 +69,10 @@ function group(entry, root, measure, box) {
   const hasSpace = width >= 2 * MIN_LABEL_WIDTH && height >= 3 * LINE_HEIGHT;
   const placed = hasSpace ? place(entry, measure, width + 1, height - LINE_HEIGHT) : [];
   const children = placed.some((child) => child.entry.kind !== "other") ? placed : [];
-  const own = tile(entry, measure, { left: 0, top: 0, width, height: children.length ? LINE_HEIGHT : height });
+  const own = tile(entry, root, measure, { left: 0, top: 0, width, height: children.length ? LINE_HEIGHT : height });
   own.classList.toggle("usage-heading", children.length > 0);
   const tiles = children.map((child) =>
-    tile(child.entry, measure, shrink({ ...child.box, top: child.box.top + LINE_HEIGHT + 1 }, 1), entry),
+    tile(child.entry, entry, measure, shrink({ ...child.box, top: child.box.top + LINE_HEIGHT + 1 }, 1), entry),
   );
   const hue = HUES[entry.kind === "prefix" ? root.children.indexOf(entry) % HUES.length : 0];
   const style = { ...position(box), "--hue": String(hue), "--chroma": entry.kind === "other" ? "0" : "0.06" };
@@ -81,17 +80,18 @@ function group(entry, root, measure, box) {
 }
 
 /**
- * Draws one box, which is labeled with the last segment of the name.
+ * Draws one box, which is labeled with the part of the name below its parent.
  * @param {Entry} entry
+ * @param {Entry} parent
  * @param {Measure} measure
  * @param {Box} box
  * @param {Entry} [fallback] The target of the link if the entry has no page of its own.
  */
-function tile(entry, measure, box, fallback) {
+function tile(entry, parent, measure, box, fallback) {
   const isOther = entry.kind === "other";
   const target = isOther ? fallback : entry;
   const address = target && href(viewOf(target), { [target.kind]: showKey(target.name) });
-  const name = isOther ? "(other)" : showKey(entry.name.subarray(entry.name.lastIndexOf(SLASH, -2) + 1));
+  const name = isOther ? "(other)" : showKey(entry.name.subarray(omittedBytes(entry, parent)));
   const sizes = `${formatBytes(entry.liveBytes)} live, ${formatBytes(entry.historyBytes)} of history`;
   const title = `${isOther ? "Smaller entries" : showKey(entry.name)}\n${formatCount(entry.keys, "key")}, ${sizes}`;
   const history = { height: `${(100 * entry.historyBytes) / TOTAL.of(entry)}%` };
