@@ -63,7 +63,7 @@ async def test_the_overview_follows_a_failover_a_lost_quorum_and_a_restart_of_it
         await link.click()
         await expect(page.get_by_role("dialog", name="Runbook: OarlockNoLeader")).to_contain_text("Bring back enough")
         await page.keyboard.press("Escape")
-        await expect(page).to_have_url(re.compile("#/overview$"))
+        await expect(page).to_have_url(re.compile("#/$"))
         await expect(link).to_be_focused()
 
         own.kill()
