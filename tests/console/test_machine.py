@@ -61,7 +61,7 @@ async def test_commands_change_the_live_query_the_tables_and_the_timers(console:
     console.allow_statuses(409)
     await fill(commands, {"seat": MARKUP})
     await button(commands, "Run").click()
-    await expect(commands.get_by_role("alert")).to_contain_text(f"(no_such_seat). There is no seat {MARKUP}")
+    await expect(commands.get_by_role("alert")).to_contain_text(f"(no_such_seat). there is no seat {MARKUP}")
     await console.check_accessibility()
     await check_no_markup(page)
 
@@ -164,6 +164,8 @@ async def test_forms_send_exactly_the_values_that_they_show(console: Console, ma
     await queries.get_by_label("note is null").uncheck()
     await queries.get_by_label("urgent").select_option("true")
     await fill(queries, {"title": ""})
+    for name in ("note", "title"):
+        await queries.get_by_label(f"Send empty text as {name}").check()
     for name in ("Add to garden.tree.children", "Add to tags", "Remove tags[1]"):
         await button(queries, name).click()
     await button(queries, "Watch").click()
