@@ -2,6 +2,15 @@
 
 These checks read each member's own status, so they can name the cause of a delay.
 See safety rule 13 (unique peer URLs and promotion).
+
+Details of safety rule 13 (unique peer URLs and promotion):
+
+* `oarlock member replace` waits until the learner is intact, and has applied the commit index from the time when its
+  log caught up.
+* Before `oarlock member remove` or `Member.leave` removes a participating voter, a majority of the other voters must
+  have applied the commit index from the start of the call. Unreachable voters are skipped. The operator instead
+  requires that the other participating voters have applied the current configuration. In both cases, those voters must
+  be intact, unless the leaving voter is damaged itself.
 """
 
 from __future__ import annotations

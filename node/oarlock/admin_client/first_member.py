@@ -1,4 +1,14 @@
-"""Decides which member creates a new cluster. Embedded members and `oarlock cluster bootstrap` share this rule."""
+"""Decides which member creates a new cluster. Embedded members and `oarlock cluster bootstrap` share this rule.
+
+Details of safety rule 16 (cluster ID binding):
+
+* A list of members creates a cluster only if every listed member belongs to none, and only on the first member.
+  `oarlock cluster bootstrap` orders the list by node ID and derives its request ID from it, so repeated runs send one
+  request to one member. The cluster rejects writes until all listed members are voters, so two runs with overlapping
+  lists cannot both succeed. Embedded members likewise require as many voters as `join` has members. An embedded member
+  that has a token bootstraps only with `bootstrap=True`, because a stopped cluster leaves no evidence
+  (`runtime/bootstrap_guard.py`).
+"""
 
 from __future__ import annotations
 

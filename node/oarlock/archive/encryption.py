@@ -1,4 +1,9 @@
-"""Encrypts and decrypts objects in the age format. The package pyrage is needed only if keys are given."""
+"""Encrypts and decrypts objects in the age format. The package pyrage is needed only if keys are given.
+
+Details of safety rule 54 (archives):
+
+* File errors are recorded outside the encryption library, which discards some.
+"""
 
 from __future__ import annotations
 

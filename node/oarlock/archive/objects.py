@@ -1,4 +1,10 @@
-"""Lists, reads and writes the objects of an archive by their paths. Every function may raise StoreError."""
+"""Lists, reads and writes the objects of an archive by their paths. Every function may raise StoreError.
+
+Details of safety rule 54 (archives):
+
+* An object counts as stored only if the store has accepted it or shows it, and HTTP 409 proves nothing. After a lost
+  response, an upload succeeds only if the stored bytes are those that were written.
+"""
 
 from __future__ import annotations
 

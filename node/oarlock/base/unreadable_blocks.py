@@ -2,6 +2,12 @@
 
 Both cause EIO. A bad sector, or a failed checksum of the file system, is damage to one file. A volume that is detached
 or has shut down may return with all of its data, so its errors must never count as damage.
+
+Details of safety rule 5 (disk failures and full disks):
+
+* A block is *unreadable* if it gives `EIO` four times, and after each failure a new file in the same directory can be
+  written, synced and read back from the disk. It then counts as a failed checksum in its file. Any other read error may
+  be a temporary failure of the volume, so no file may be given up because of it.
 """
 
 from __future__ import annotations

@@ -2,6 +2,12 @@
 
 The operator's backup Job runs this module as a child process. It prints a JSON array with `verified`, `damaged` or
 `unchecked`, and the reason. The state machine modules are imported on demand, which takes a third of a second.
+
+Details of safety rule 35 (revision jump):
+
+* A restore command verifies the backup too, and compares its content hash with the member's. Above 64 MiB, it leaves
+  the records to the member, which first checks the upload's SHA-256. A new backup counts as verified only if its
+  receiver has run the same checks.
 """
 
 from __future__ import annotations

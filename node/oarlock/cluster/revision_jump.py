@@ -9,6 +9,22 @@ Invariants:
 * All data that is below a scale gets the same result at the same time. A restore therefore starts above everything that
   any earlier restore onto that scale has issued.
 * Data that is ahead of its scale gets a margin instead, which later restores of other data know nothing about.
+
+Details of safety rule 35 (revision jump):
+
+* The starting point is the data's last revision, or the minimum revision if that is higher. Unless the user takes
+  responsibility with `--bump-revision`, the new revision is the value of a *scale*: 2^42, plus 2^16 for each second
+  since the start of 2026, which stays below 10^14 until 2072. The scale grows faster than a cluster's revision, so with
+  correct clocks, each restore starts above all earlier ones.
+* The constant 2^42 puts the scale above the restores of releases up to 0.7.0, which added 2^32 in each generation.
+* A starting point of 10^14 or more uses a second scale, which continues that of releases up to 0.3.0: 2^46, plus 2^20
+  for each second of Unix time. The order holds within each scale, but not from the second to the first.
+* A starting point that is ahead of its scale still restores. It gets 2^32, plus 2^16 for each second since the last
+  write (2^40 and 2^20 on the second scale). Later restores can be lower, so the commands warn about such a revision.
+* A restore in place and a quorum recovery use the highest known revision as the minimum, even above 10^14. The user
+  must supply the minimum if an unrecorded cluster was ahead of the scale. An option that an older member cannot honor
+  is an error.
+* A restore is rejected if the revision would reach 2^53, above which JSON numbers are not exact.
 """
 
 from __future__ import annotations

@@ -11,6 +11,12 @@ store's revision at a time t is at least that of the last sample at or before t.
 
 The samples are part of the replicated state. Below cluster version 5, they cover only the last RETAIN_MS. From then on,
 they cover all history that has not been compacted, because applying must not depend on a member's `keep_ms`.
+
+Details of safety rule 24 (non-blocking apply):
+
+* The history options affect only the revision that the leader proposes, so members with different settings apply it
+  identically. The leader takes the highest values in the members' handshakes. A list page below that revision gets 410
+  (`compacted`).
 """
 
 from __future__ import annotations

@@ -12,6 +12,11 @@ Invariants:
 * A record depends only on its log entry and on the replicated tokens, so it is identical on every member.
 * A record contains the token's name, because the number of a revoked token cannot be resolved.
 * No command reads a record, and the state hash does not include it.
+
+Details of safety rule 22 (store layout):
+
+* A record shares the version's checksum, and is copied, restored, salvaged and swept with it. A missing record is
+  reported as unknown.
 """
 
 from __future__ import annotations

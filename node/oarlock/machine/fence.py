@@ -7,6 +7,11 @@ Invariants:
   intact leaves next to its damage (see integrity/damaged_ranges.py), so no cursor enters a damaged page.
 * Nothing is deleted from a tree that has a range, because LMDB could then rebalance a damaged page. Other writes change
   only the pages on the path to their key. The ranges therefore stay the same, and a later check finds them again.
+
+Details of safety rule 51 (damage never spreads):
+
+* Only a repair applies entries across the fence, to compare results, and the state is unusable afterward. It does not
+  cross a fence that has an unreadable block, which would kill the process.
 """
 
 from __future__ import annotations

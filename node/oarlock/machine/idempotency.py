@@ -13,6 +13,13 @@ Invariants (safety rule 30, idempotency records):
 
 The table uses two trees. The records tree maps each key, followed by its owner if it has one, to its record. The expiry
 tree is an index of (big-endian expiry time, key and owner) with empty values, so that the oldest records sort first.
+
+Details of safety rule 30 (idempotency records):
+
+* From cluster version 6 on, the release of a lock or a lease is applied even if the table is full, because applying it
+  twice changes nothing. It uses a reserve of 131,072 records, and gets no record beyond that.
+* A record holds the request's fingerprint, the status (including 412), the revision, and a result of up to 256 KiB (1
+  KiB below cluster version 5, and 64 KiB for a custom state machine).
 """
 
 from __future__ import annotations

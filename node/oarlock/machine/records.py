@@ -15,6 +15,16 @@ Invariants:
 * A damaged LMDB key hides its own record, and can lead a search away from other records. A search without an exact
   match therefore checks the records on both sides of its result. So does an insertion, because a misplaced record
   would hide the damaged key from later searches.
+
+Details of safety rules 22 (store layout) and 50 (record checks):
+
+* A record above 4,057 bytes needs contiguous pages, and LMDB's search for them can take longer than an election
+  timeout. LMDB's list of freed pages needs them too, so a step of the sweep frees at most 2 MiB. A command that changes
+  tens of thousands of pages can still cause a long search.
+* A key from before version 5 or from etcd has no checksum until it is rewritten. Its digest is checked when its value
+  is read or a command names it, but not by counts, lists without values, range deletions or numeric range comparisons.
+* Only the scrub and the verification of a copy find damage to LMDB keys, rows, leases and idempotency records from
+  before version 5. Before that version, they do not cover counters, schemas, staged parts, the configuration or tokens.
 """
 
 from __future__ import annotations

@@ -9,6 +9,13 @@ Invariants:
 * The lost cluster may have issued revisions, ETags, fencing tokens and command numbers after the backup was taken. The
   new cluster never reuses any of them. The caller may set `keep_revision` only if the old cluster issued no such
   numbers after the backup.
+
+Details of safety rule 35 (revision jump):
+
+* Idempotency records are kept, or a retry would be applied twice. They are dropped if the last write is over five
+  minutes old, because they have expired, or if only a prefix is restored, because their writes may be missing.
+* Authentication stays enabled. The backup's tokens become invalid, unless the user keeps them.
+* A snapshot of etcd is converted into a backup, so this rule applies to it too.
 """
 
 from __future__ import annotations

@@ -10,6 +10,19 @@ Invariants:
   the next read or write. That needs no disk space, because LMDB keeps changed pages in memory until the commit.
 
 Jobs are not nested write transactions, because LMDB would copy its list of free pages for each of them.
+
+Details of safety rule 49 (shared transactions):
+
+* The transaction commits after 100 ms, 256 commands, 2 MiB or 25 ms of work, so that a commit stays short. It waits
+  longer while the log waits for the disk, because it could block the event loop. It also commits before a sweep, a
+  checkpoint, a copy or a read from another thread. A member that is low on space commits before it acknowledges.
+* Every read sees all acknowledged writes, and no part of an unfinished job. It uses a read-only child of the
+  transaction, and no job starts while that child is open.
+* If a job needs a second slice, the member aborts, reapplies and commits the earlier entries, and restarts the job in
+  its own transaction. One pause of the process costs the job at most half of its time slice.
+* After an abort or a failed commit, the member reapplies the uncommitted entries before the next read, and repeats no
+  result or event. That needs only memory, so reads continue on a full disk. The applied index and the revision never go
+  back, and no job starts until the commit succeeds. If reapplying finds damage, all reads fail until a repair.
 """
 
 from __future__ import annotations

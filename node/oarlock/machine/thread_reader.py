@@ -2,6 +2,11 @@
 
 The event loop may close the view at any time, for example because the member stops. Using an LMDB transaction while
 another thread closes it is unsafe, so the reading thread holds `lock` during each LMDB call.
+
+Details of safety rule 25 (short read transactions):
+
+* The command thread's transaction ends with its batch, with the term, or at the time limit. A migration has no limit,
+  because no new command can enlarge the file meanwhile.
 """
 
 from __future__ import annotations

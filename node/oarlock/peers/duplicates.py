@@ -10,6 +10,12 @@ This module also records a rejected sender as a duplicate if the sender has this
 scope (installation name). Such a sender runs on a copy of a member's data.
 
 Time is counted in the transport's ticks, which occur once per heartbeat interval.
+
+Details of safety rule 39 (duplicate processes):
+
+* Only an incoming stream proves that a peer is alive. An outgoing stream stays open for minutes after a power loss.
+* A confirmed duplicate stays rejected while the first process restarts, because it lacks the entries that the first has
+  acknowledged.
 """
 
 from __future__ import annotations

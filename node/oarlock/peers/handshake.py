@@ -6,6 +6,15 @@ Invariants:
 * This module uses neither the clock nor the network.
 * `format_version` is read first, so that a handshake in an unknown format is not reported as malformed.
 * Unknown fields are ignored, because a newer member may send more fields.
+
+Details of safety rules 31 (peer handshake) and 38 (copy isolation):
+
+* The optional fields `known` and `moved` list the addresses of the sender's peers, so that two moved members can find
+  each other. Such an address is tried only while the configured one does not respond.
+* A member also tries the address of a disconnected peer whose handshake names the wrong target, because that peer has
+  missed a replacement. A leader at a URL that the peer does not know at all still depends on DNS.
+* Both sides of a handshake check the scope first. A rejection from a different scope makes a member neither `Removed`
+  nor `Stale`.
 """
 
 from __future__ import annotations

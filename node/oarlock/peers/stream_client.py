@@ -8,6 +8,11 @@ Invariants:
 
 Streams do not use httpx, because they are on the path of every commit. With httpx, reading a frame takes about 35 µs,
 and an asyncio task has to wake up three times. This client needs 5 µs and no task.
+
+Details of safety rule 11 (heartbeats before data):
+
+* Each stage of opening a stream may take one election timeout, and at least one second. A TLS handshake, or a name
+  lookup that keeps failing, may take five times as long, or a slow member would repeat it forever.
 """
 
 from __future__ import annotations

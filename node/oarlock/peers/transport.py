@@ -14,6 +14,15 @@ The receiver opens each stream, and the messages flow in the response body:
       |<------------------- frames (response) ----|
       |<---------------- GET stream, handshake ---|   B opens its own stream in return
       |-- frames (response) --------------------->|   B receives from A
+
+Details of safety rule 31 (peer handshake):
+
+* Messages travel in the response to `GET /raft/stream`. With a streamed request body, httpx would never deliver a
+  rejection.
+* An idle stream carries an empty frame in every second heartbeat interval, and is closed after an election timeout of
+  silence. Data is written in chunks of 256 KiB, and each peer's queue is limited.
+* A sender closes a blocked stream after an election timeout only if its peer is silent too, and otherwise after 60
+  timeouts. On a narrow link, only the receiver sees that data is moving.
 """
 
 from __future__ import annotations

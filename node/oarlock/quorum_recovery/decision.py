@@ -13,6 +13,18 @@ Invariants:
   has no active members that could form a quorum or start a second recovery.
 * If any surviving member has an acknowledged write, the chosen member has that write too.
 * If an earlier recovery may have created a cluster, no second cluster is started.
+
+Details of safety rule 37 (quorum recovery):
+
+* Recovery discovers members only from reachable logs, so the user must give all addresses. A silent address stops it,
+  unless a reachable log assigns that address to a member that the user has declared gone.
+* A later recovery stops unless the recorded survivor is still frozen, because a new cluster may exist. `--start-over`
+  overrides the record.
+* The chosen member, or survivor, is the voter or learner whose last entry has the highest term, and then the highest
+  index, so it has every acknowledged write that any remaining member has. The lost leader may have acknowledged entries
+  that nobody knows to be committed, so the choice ignores the commit index, and the survivor applies all its entries.
+* A damaged member is skipped and reported. An `Outdated` member blocks the recovery, because its intact log may have
+  writes that the others lack.
 """
 
 from __future__ import annotations

@@ -8,6 +8,20 @@ Invariants:
 * A pre-vote reply is never counted as a vote, and a reply from one term is never counted in a different term.
 * A timeout adds a pre-vote to an unfinished election, but the votes of that election still count. Otherwise, voters
   with slow disks could never elect anyone (safety rule 57, slow members).
+
+Details of safety rules 11 (heartbeats before data) and 57 (slow members):
+
+* No follower of a silent leader campaigns before the minimum timeout, or it would depose a slow leader. The first
+  attempts follow the order of the configuration within twice that timeout, so a dead voter costs one step. The order
+  starts after the leader, or two unreliable voters could keep replacing each other. In that period, a candidate repeats
+  its pre-vote at each heartbeat interval, because a voter that heard the leader later still rejects it. Later timeouts
+  are random, which resolves a split vote.
+* If the leader's host refuses connections, a follower immediately stops following it. The follower campaigns after one
+  heartbeat interval plus at most a quarter of the election timeout. This is safe, because neither reads nor leases rely
+  on that timeout.
+* An election timeout starts again when a slow vote is durable, and grows by twice that sync. A transfer's deadline
+  grows by four syncs. A member ignores pre-votes while it stores a vote, and a candidate still counts votes during its
+  next pre-vote, or a fast candidate would keep outrunning a slow voter.
 """
 
 from __future__ import annotations

@@ -6,6 +6,13 @@ Invariants:
 * An entry at or below the commit index is never replaced. If a leader sends a conflicting entry for such an index, the
   member becomes `Corrupt`.
 * A message from the leader advances the commit index only as far as the two logs are known to match.
+
+Details of safety rule 62 (commit notices):
+
+* A follower commits up to a commit notice only if its entry at that index has the leader's term, because only then are
+  the logs known to match. Otherwise, it waits for the next append.
+* A follower never concludes by itself that an entry is committed. Reads and keepalives rely on the leader knowing every
+  acknowledged write.
 """
 
 from __future__ import annotations

@@ -11,6 +11,16 @@ Invariants:
 
 See safety rules 12 (conditional membership changes), 13 (unique peer URLs and promotion), 14 (joint consensus) and
 15 (IDs are never reused).
+
+Details of safety rules 13 (unique peer URLs and promotion) and 14 (joint consensus):
+
+* A learner without the flag `promote` may share the URL of the voter that it replaces. Two existing voters may share a
+  URL temporarily, so that swapped addresses can be updated one at a time.
+* The flag `promote` is replicated, so it survives leader changes. The leader promotes all flagged learners in one joint
+  change, so a cluster that grows from three to five voters never has four.
+* A membership request returns when the final configuration is committed, or with 504 and the outcome `unknown`.
+* A leader that is not among the new voters does not count toward their majority, for commits or for reads. After the
+  final commit, it sends `TimeoutNow` to the most up-to-date reachable voter, and steps down.
 """
 
 from __future__ import annotations

@@ -5,6 +5,14 @@
     SNAPSHOT   The peer needs entries that are no longer stored. The leader offers a snapshot instead of appends.
 
 Invariant: 0 <= match < next, and all entries up to `match` are durable on the peer.
+
+Details of safety rule 13 (unique peer URLs and promotion):
+
+* A learner is caught up if it responds, has applied the log up to a target, and has a log that has reached the commit
+  index of one heartbeat interval ago. Under load, it might never reach the current commit index.
+* The target is fixed. Heartbeat replies report the applied index, or 0 while the member installs a snapshot, is damaged
+  or has no space. The target is the commit index at the first report that is not 0. A report of 0, a restart of the
+  replication or a new configuration clears the target.
 """
 
 from __future__ import annotations

@@ -15,6 +15,11 @@ Invariants:
 * A reply also serves the follower's earlier requests, whose reads arrived even earlier. No request therefore has to
   expire in order to be repeated, and a late reply still counts.
 * No read is confirmed until the leader has committed an entry in its own term, even if it is the only voter.
+
+Details of safety rule 9 (linearizable reads):
+
+* Followers echo the round's number. A resent round gets a new number, and a later round confirms earlier ones. At most
+  one round is in flight. A reply does not wait for a durable term, because a vote in a later term does.
 """
 
 from __future__ import annotations

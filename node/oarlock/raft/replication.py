@@ -6,6 +6,13 @@ Invariants:
   (paper, figure 8).
 * In a joint configuration, the old and the new voters are counted separately. A member counts only toward the majority
   of a voter set that it belongs to.
+
+Details of safety rule 62 (commit notices):
+
+* A commit notice announces the commit index immediately. A follower requests notices in its heartbeat replies. For its
+  first watcher, it sends an extra reply with the round 0, which confirms no read. The request ends with the connection.
+* A read index and the reply to a forwarded write are also notices.
+* Other followers learn of a commit from the next append, or from an extra heartbeat after 10 ms.
 """
 
 from __future__ import annotations

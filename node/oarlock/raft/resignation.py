@@ -3,6 +3,21 @@
 Invariants:
 * A leader that is in contact with a quorum leaves only if the other voters may be able to elect a successor.
 * The decision affects only timing. It is always safe to leave, and always safe not to.
+
+Details of safety rule 57 (slow members):
+
+* The leader's disk is stalled if it has finished no sync for five election timeouts, or for one timeout and four times
+  as long as the others needed. Without that factor, jitter would count. The leader then transfers its leadership to a
+  voter that hears a quorum without it. A failed transfer can depose it too, so each one doubles the wait for the next.
+  The successor sends it entries without a probe, so that it keeps serving its clients.
+* After five timeouts, it resigns without a transfer if it cannot commit. It stays if the reports show that the others
+  cannot elect anyone.
+* The leader resigns if a quorum of the other voters lacks entries, has been neither receiving nor writing any for three
+  timeouts, and may elect a successor. It then does not campaign for three timeouts, because it has the longest log.
+  Each such resignation doubles its next wait, in case all links have the fault.
+* Leaving can cost reads and leases if a second fault is invisible: it started within the last timeout, or it is the
+  slow disk of a follower that receives nothing, or a follower receives no entries from the successor either.
+* The leader waits 1.5 timeouts for a quorum's replies, because their delay is the sum of both directions.
 """
 
 from __future__ import annotations

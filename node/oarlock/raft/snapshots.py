@@ -8,6 +8,10 @@ the snapshot.
       | -- SnapshotOffer(meta) ---------> |  Ready.fetch; the driver downloads and verifies
       |                                   |  install(meta): log restarts, Ready.install
       | <-------- AppendReply(accepted) - |  when the restart of the log is durable
+
+Details of safety rule 19 (snapshot retention):
+
+* A new leader continues from the old leader's snapshot that a peer has installed, if it has all later entries.
 """
 
 from __future__ import annotations

@@ -3,6 +3,16 @@
 A member remembers the index of the latest known log entry that enabled or disabled authentication. It serves no client
 until it has applied that entry. A restarted or new member therefore never allows unauthenticated access while it
 replays the log. See safety rule 36 (replicated permissions).
+
+Details of safety rule 36 (replicated permissions):
+
+* The identity file and the handshake carry that index.
+* A bootstrap with authentication writes the configuration, the cluster version and the switch in one frame, and a
+  restore switches in the staged state. The identity file gets that index together with the cluster ID. Until the frame
+  is durable, the file has format 3, because release 0.7.0 would finish the bootstrap without the switch.
+* A cluster has opted out if authentication is disabled and that index is set. Only from cluster version 6 on does
+  disabling set the index if authentication was never enabled. A bootstrap therefore records an opt-out by enabling and
+  disabling in one entry, which also works with a held version.
 """
 
 from __future__ import annotations

@@ -8,6 +8,15 @@ Invariants:
 * Evidence ends only when the member gets a cluster or a new node ID. It does not expire, because a silent cluster may
   be stopped, or its data directories may have been moved away.
 * Evidence never prevents a join, a restore, a reset or a quorum recovery.
+
+Details of safety rule 16 (cluster ID binding):
+
+* Evidence is an authenticated handshake from the same scope for a different node ID, or a cluster that a member in
+  `join` belongs to or knows of. A quarantine is not evidence, because a reset is deliberate.
+* A handshake for a different name does not declare that member lost, because it may be healthy elsewhere. A Pod ignores
+  such a handshake, because its name is fixed and its IP address may be reused.
+* A bootstrap waits until the peer port has been open for 1.5 seconds, because peers reconnect about once a second. A
+  cluster that is stopped or unreachable until the bootstrap leaves no evidence.
 """
 
 from __future__ import annotations

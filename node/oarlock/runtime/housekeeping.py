@@ -3,6 +3,12 @@
 The tasks check disk space, take snapshots that are due, propose the state machine's own commands, and delete compacted
 revisions. None of them is time-critical. If a task is late or fails, it is retried a second later. A failure does not
 stop the other tasks or the process. Long-running work is done in short steps or in a thread.
+
+Details of safety rules 25 (short read transactions) and 28 (cluster time):
+
+* The leader decides which periodic work is due from the time that a new entry would carry, because the applied time
+  stands still without writes. After its last compaction, an idle cluster writes nothing.
+* The trial of a migration before cluster version 3 holds a read transaction, so a long trial can enlarge the file.
 """
 
 from __future__ import annotations

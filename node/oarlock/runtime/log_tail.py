@@ -4,6 +4,16 @@ Invariants (safety rules 6, segment deletion, and 48, log tail):
 * Only this module drops log entries. The log on disk always continues from the durable checkpoint, from every retained
   snapshot, from the applied index and from every hold. The exception is a snapshot whose log somebody has deleted.
 * Reads run in a thread other than the WAL thread, so they delay neither the event loop nor an append.
+
+Details of safety rule 48 (log tail):
+
+* The core delivers at most 8 MiB ahead of the applied index, so memory stays bounded during a replay or a stall.
+* For a missing or damaged frame, a peer gets a snapshot. A member that needs a damaged frame itself becomes `Corrupt`.
+* Beyond rule 6 (segment deletion), the disk keeps the last ten minutes, up to 256 MiB and a quarter of the spare space.
+  For a peer that is catching up, the 256 MiB rise by the state's size. When space is low, nothing is kept for peers,
+  even if a write is already waiting.
+* The log between the newest snapshot and the checkpoint is checked in the background. Damage there makes the snapshot
+  useless, so the member takes a new one.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 Waiters and subscribers run a request's code inside an iteration of the driver. They handle their own errors, but that
 can fail too, for example without memory. Such a request gets no response until its deadline.
+
+Details of safety rule 33 (bounded resources):
+
+* A lack of reader slots, descriptors, threads or memory fails the request with `overloaded`, whose outcome is `unknown`
+  once a write has been proposed.
 """
 
 from __future__ import annotations

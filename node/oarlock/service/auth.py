@@ -10,6 +10,25 @@ token. While token authentication is disabled, a member with a client CA require
 A certificate from a token CA does not meet that requirement (see `tls/client_names.py`).
 
 An error message names the missing permission, but never reveals whether the token's name or its secret was wrong.
+
+Details of safety rule 36 (replicated permissions):
+
+* After a change of permissions, a read or stream takes the token's new number only if the credentials are the same, the
+  permissions include all old ones, and authentication is enabled. A lock waiter, an observer or a waiting command
+  rechecks only the permission that it needs.
+* A `Watch` stream without valid credentials never reaches the hub, and does not learn the revision.
+* A read checks its token again after its heartbeat round. A member also waits for such a round before it rejects an
+  unknown token, because it may not have applied the token's entry yet.
+* Only an administrator sees the names of other tokens, so `GET /v1/load` requires one, and no metric names callers or
+  prefixes. A key's history omits the names for other readers, and while authentication is disabled.
+* A lease ID is no secret, because every reader of a key sees it. Using a lease requires permission to write or lock one
+  of its keys, unless it has none. In etcd's API, reading only the remaining time needs no permission. Seeing its keys
+  needs a permission for each, and from cluster version 6 on, so does revoking it or setting its TTL.
+* With a client CA and authentication disabled, every client needs a certificate, on every protocol. Disabling
+  authentication therefore closes the streams that have only a token.
+* A certificate from a token CA (`--tls-token-ca`) can only select a certificate token, and counts as none while
+  authentication is disabled. Each request and stream checks this, because authentication can be disabled long before a
+  mounted file changes. The operator therefore never passes the CA of RaftUsers as a client CA.
 """
 
 from __future__ import annotations

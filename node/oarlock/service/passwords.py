@@ -6,6 +6,17 @@ from the stored hash. This has the following consequences (safety rule 36, repli
 * Every member derives the same token, without a key that could be lost or rotated. A new stored hash gives a new token.
 * The token does not contain the salt, so the token alone does not allow testing a guessed password.
 * The state holds only the token's digest. With a copy of the state, each guess still costs one bcrypt hash.
+
+Details of safety rule 36 (replicated permissions):
+
+* No password or session token is stored, logged or quoted in an error, and no password hash is logged.
+* The derivation of the session token must never change.
+* The empty password never logs in, and neither do NUL bytes, which bcrypt treats as the same password.
+* The first login stores the token's digest, if the verified hash is still current. A password change deletes it.
+* bcrypt has limited threads, a limited cost and a limited, fair queue. To prevent fast guessing, every wrong guess
+  costs one hash, even for an unknown name. It evicts the cached login, and keeps later logins from sharing an earlier
+  check.
+* A user with a password also accepts a certificate, but only from a client CA.
 """
 
 from __future__ import annotations

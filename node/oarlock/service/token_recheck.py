@@ -2,6 +2,12 @@
 
 The suspension starts when the member has had no leader for too long. It ends after a read barrier, because the member
 has then applied every revocation that it missed. See safety rule 36 (replicated permissions).
+
+Details of safety rule 36 (replicated permissions):
+
+* After 30 s without a leader, a member may have missed a revocation. It accepts no token, and its streams deliver
+  nothing until a read barrier passes. Only `GET /v1/overview` still accepts a locally known, unexpired token, so the
+  overview must never contain keys, values or token names.
 """
 
 from __future__ import annotations

@@ -24,6 +24,11 @@ Invariants:
   been deleted. They are checked before any later use (safety rule 48, log tail).
 * Damage is skipped in the same way, if a later, confirmed frame replaces the log from the checkpoint's entry or from an
   earlier one. That frame supersedes every entry and truncation that the member needs, and has the complete hard state.
+
+Details of safety rule 48 (log tail):
+
+* Rules 2 and 3 apply from the frame of the checkpoint's entry on, and to every segment header.
+* Without a checkpoint, the newest intact snapshot determines which frames recovery may skip.
 """
 
 from __future__ import annotations

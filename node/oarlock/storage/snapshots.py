@@ -11,6 +11,12 @@ Invariants:
 
 The methods of SnapshotStore may block and must be called from the snapshot thread. The exceptions are `pin`, `unpin`
 and `path`, which never wait for the disk. They and `has_files` may be called from any thread.
+
+Details of safety rule 19 (snapshot retention):
+
+* Freeing 400 MB at once stalls every sync for 0.4 s on a file system that discards blocks. A deleted snapshot is
+  therefore freed in steps, unless it is open elsewhere or has another link. Segments are deleted 16 MiB at a time,
+  unless space is short.
 """
 
 from __future__ import annotations

@@ -7,6 +7,14 @@ Invariants (safety rule 40, execution on the leader):
   conflicts and changes nothing.
 * Whether an execution conflicts depends only on the log, and never on the content of the rows. A member that finds a
   damaged row does not apply the entry (safety rule 50, record checks).
+
+Details of safety rules 24 (non-blocking apply) and 40 (execution on the leader):
+
+* An execution's base is the preceding execution's term and serial number, the command counter and the class version. It
+  omits the state hash, or a member with damaged rows would skip writes that the others have acknowledged.
+* A conflict stores no idempotency record.
+* From cluster version 3 on, applying an entry of a custom state machine can yield after every 256 rows. Calls from
+  before that version run on the event loop, and cannot be sliced.
 """
 
 from __future__ import annotations

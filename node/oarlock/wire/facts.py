@@ -2,6 +2,10 @@
 
 The state `Lagging` has many causes, so every reader of a status uses `facts_of` instead of combining other fields.
 A member of release 0.7.0 sends no facts, and only this module derives them.
+
+Details of safety rule 59 (working voters):
+
+* A block by the disk takes precedence over the loss of contact that it causes.
 """
 
 from __future__ import annotations

@@ -2,6 +2,12 @@
 
 The operator, the overview, `kubectl raft` and the commands all use this definition, so their reports and decisions
 agree. The Raft core keeps its own view. This module does no I/O. See safety rule 59 (working voters).
+
+Details of safety rule 59 (working voters):
+
+* If a leader has never heard a voter, the silence counts from the start of the leadership.
+* The operator neither counts nor restarts a voter that only the leader hears. The overview counts such a voter.
+* A successor is the most up-to-date unimpaired voter that the leader hears.
 """
 
 from __future__ import annotations

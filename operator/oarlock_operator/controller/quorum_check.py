@@ -2,6 +2,11 @@
 
 The plan rests on statuses that can be three seconds old, and the barrier may have been confirmed by the leaving voter
 itself. This check finds a second fault in that time. See safety rule 60 (operations beside a fault).
+
+Details of safety rule 60 (operations beside a fault):
+
+* If the leader accepts no writes, its last entry and a recent contact suffice. A leader of release 0.7 does not report
+  its own durable index, so it counts unless it is impaired.
 """
 
 from __future__ import annotations

@@ -2,6 +2,12 @@
 
 A skipped member is locked out until its kubelet has refreshed its files or its Pod is recreated, and then rejoins.
 A member that its disk blocks still responds, but loads the refreshed files only after the block.
+
+Details of safety rule 60 (operations beside a fault):
+
+* A rotation may lock out only a member that has no process, is silent, is blocked by its disk, or cannot terminate and
+  is not needed. A rejected token or certificate is never proof of a lost disk. A blocked member keeps its fault in
+  `status.members` after it is locked out.
 """
 
 from __future__ import annotations

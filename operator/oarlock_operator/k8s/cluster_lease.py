@@ -2,6 +2,19 @@
 
 The safety of the data does not depend on the Lease. A membership change is a compare-and-set in the Raft log, and other
 changes have preconditions such as a UID or a resourceVersion (see `controller/act.py`).
+
+Details of safety rule 44 (one operator per cluster):
+
+* The holder keeps the Lease while idle and between retries, so that operators never take turns. The Lease has the same
+  name, duration and meaning in every release.
+* A renewal is a compare-and-set, and never acquires a Lease that another process has held in between. An acquisition
+  discards all earlier observations and timers.
+* A write of the StatefulSet has no resourceVersion as a precondition, because its status changes at any time. If it is
+  delayed until another operator holds the Lease, it can restore an outdated size until the next reconcile. That can
+  stop members, but keeps their volumes.
+* Without the Lease, a reconcile writes only the report of its own failure.
+* Only the elected replica reconciles, and its cluster Leases are valid only while its leader Lease is. A replica that
+  has seen the leader Lease expire may therefore take them without a second wait.
 """
 
 from __future__ import annotations

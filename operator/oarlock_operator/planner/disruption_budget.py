@@ -3,6 +3,18 @@
 Kubernetes counts Ready Pods, whereas a quorum needs working voters. `minAvailable` is therefore the quorum, plus one
 for each Pod that Kubernetes counts although it has no working voter. A voter with a lasting fault is left out of the
 selector instead, so that its own Node can be drained. See safety rule 56 (evictions).
+
+Details of safety rule 56 (evictions):
+
+* `minAvailable` covers both halves of a joint configuration, and is raised before members join. It never falls below
+  the quorum of the requested size while that many voters exist, except while a scale-out is withdrawn.
+* A voter that started within the last minute counts as Ready, because an isolated member becomes Ready too, and a
+  waiting drain would be faster than the operator. So does a voter whose health drain could expire.
+* The selector leaves out a voter that does not work if its fault is lasting and the working voters are a quorum of
+  every half. That Pod has no protection, so a starting voter or one with failing storage is never left out.
+* Without a leader, the membership is uncertain, so the value does not fall, and it rises for each Pod that returns to
+  the selector. To repair such a cluster, the operator leaves out one Pod, and then evicts it. A lower value would
+  release a different Pod to a drain, and a deletion would bypass the user's budgets.
 """
 
 from __future__ import annotations

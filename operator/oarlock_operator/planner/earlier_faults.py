@@ -2,6 +2,16 @@
 
 The update neither waits for a member in `earlierFaults` nor blames the new template for that fault. If the records are
 lost, the update only waits for longer, or is rolled back. See safety rule 60 (operations beside a fault).
+
+Details of safety rule 60 (operations beside a fault):
+
+* An update restarts the members with earlier faults first if it can, and does not wait for them. Only a different fault
+  of theirs is evidence against the template.
+* Nothing causes a rollback once an updated member has stayed Ready for `minReadySeconds`. A member without an earlier
+  fault also proves the template by running for that long while it is impaired or drained.
+* Another operation may displace an update's record. The update therefore counts as unfinished, and its template as
+  unproven, while a working voter has a different template. It is also unfinished while it has recorded faults. A
+  displaced update still waits for a voter that it has restarted, unless that voter is only impaired.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 Such a member stays ready, because it cannot know whether it is the last survivor. The operator can tell, and drains it
 while the others can commit. Without that evidence, the drain is left to expire, so it outlasts an election but not the
 loss of the majority. See safety rule 58 (impaired members).
+
+Details of safety rule 58 (impaired members):
+
+* The drain is not a reconcile's action, so it neither waits for other work nor displaces it.
 """
 
 from __future__ import annotations

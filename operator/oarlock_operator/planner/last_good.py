@@ -5,6 +5,10 @@ Invariants, from safety rule 63 (updates and outages):
 * The record is written before the StatefulSet gets another template, whether or not the cluster has a leader.
 * When an update finishes, its template replaces the record, so no rollback undoes a finished update.
 * The record is dropped if its release may be unable to read the active cluster version. There is no rollback then.
+
+Details of safety rule 63 (updates and outages):
+
+* An operator of release 0.7 may have left an older record, which counts only while it is in use.
 """
 
 from __future__ import annotations

@@ -2,6 +2,15 @@
 
 Every operation uses this one check. Only the repair of a Pod whose member cannot vote, or cannot elect a leader, does
 not (`rules/rolling_update/repair.py`). See safety rule 60 (operations beside a fault).
+
+Details of safety rule 60 (operations beside a fault):
+
+* A restart needs a quorum of the other working voters, even if its member does not work, because an impaired voter
+  still commits.
+* A removal needs a quorum of working voters in the new configuration. A learner may always leave.
+* No working voter is taken away while a healthy member is joining, or before the voter that an update has restarted
+  works again. Only a later update may pass that voter, once its fault has lasted. None is removed before the previous
+  removed voter has a successor.
 """
 
 from __future__ import annotations

@@ -4,6 +4,12 @@
 data. If the records differ, because one of them could not be updated, the protections of all of them apply. A cluster
 that an earlier operator has managed has no record, so its TLS settings are inferred. Its authentication needs no
 record to stay enabled, because that is replicated state. See safety rule 64 (secure defaults).
+
+Details of safety rule 64 (secure defaults):
+
+* A record never holds an opt-out.
+* If a RaftCluster is created on volumes of release 0.7 that have no record, only authentication survives its omissions,
+  and TLS if the certificate's Secret remains. A client CA and the network sources are then unknown.
 """
 
 from __future__ import annotations

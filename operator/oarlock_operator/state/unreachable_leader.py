@@ -2,6 +2,12 @@
 
 Such a leader may be the process of a force-deleted Pod, so a different member can respond under its Pod's name. Only
 the leader itself can transfer its leadership, because only it can pause the writes until its successor has caught up.
+
+Details of safety rule 60 (operations beside a fault):
+
+* If a follower completes a barrier for a leader that the operator cannot reach, the cluster has a quorum. The operator
+  then starts neither a repair without a leader nor a quorum recovery. It forces no election either, because that would
+  leave writes with unknown outcomes, and the same leader could win again.
 """
 
 from __future__ import annotations

@@ -5,6 +5,10 @@
   period, during which it is reported as Reconciling.
 * A grace period starts again with each generation, so a corrected spec never inherits a failure. Its start is stored as
   the `lastTransitionTime` of Reconciling, and thus survives a restart of the operator.
+
+Details of safety rule 45 (truthful status):
+
+* `observedGeneration` and the conditions are written in one request, by one field manager.
 """
 
 from __future__ import annotations

@@ -4,6 +4,13 @@ Most responses are sent immediately. Sending a large response takes several even
 may be sent between its parts or fragments. The watcher that sends a large response therefore has exclusive use of the
 stream until the response is complete. That watcher is called the owner. Meanwhile, the watch hub serves no other
 watcher of the stream, and responses without events (control responses), such as `created`, wait in a queue.
+
+Details of safety rule 42 (watch progress):
+
+* A watcher that catches up sends its last batch before it joins the live feed.
+* Nothing is sent between the parts of one response, because the Go client would drop it.
+* If a compaction deletes data of a partly sent response, the stream ends with `Unavailable`, so the client never
+  mistakes a partial revision for a complete one.
 """
 
 from __future__ import annotations

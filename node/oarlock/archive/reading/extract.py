@@ -1,4 +1,10 @@
-"""Writes the state at a point of an archive as an ordinary backup file."""
+"""Writes the state at a point of an archive as an ordinary backup file.
+
+Details of safety rule 54 (archives):
+
+* A damaged object still counts for the highest revision, and a restore of the latest point never silently skips it. An
+  extracted backup records that revision, and a restore always jumps beyond it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""Runs the three tasks of an archiver: following the log, uploading its chunks, and maintaining the archive."""
+"""Runs the three tasks of an archiver: following the log, uploading its chunks, and maintaining the archive.
+
+Details of safety rule 54 (archives):
+
+* An archiver reports no problem only if a base and an unbroken log for its current key lead to its last upload. It
+  cannot decrypt, so it first stores a receipt with each encrypted object's size, digest and key fingerprint.
+* An archiver without a key exits if a listing has any encrypted name, unless it is told to end the encryption. It never
+  takes a key from the store, where a writer could replace it.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,15 @@ Invariants (safety rule 54, archives):
 * Only a member that has a quorum can make the archiver change its timeline, or skip entries.
 * Entries are skipped only if no member that responds still has them.
 * If clocks contradict each other, a chunk records it, so that a restore does not trust them.
+
+Details of safety rule 54 (archives):
+
+* Every member can serve an applied entry, so archivers need no election, lock or hold on the log.
+* A chunk claims a time only after a linearizable read, or up to its last batch, because an isolated member looks like
+  an idle cluster. The time is the earlier of the member's and the archiver's clock. It ignores a forward step of the
+  archiver's clock for five minutes, and falls when the clocks are corrected.
+* A timeline belongs to one cluster ID. If a member with a quorum lacks the last archived entry, its disks were rolled
+  back, and a new timeline starts. A replay never crosses timelines.
 """
 
 from __future__ import annotations

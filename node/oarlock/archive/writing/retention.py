@@ -5,6 +5,11 @@ expires only if both its date and the log after it show its age, so no clock ste
 
 A base that cannot be deleted keeps its log up to the next base, and the later log expires as usual. The base first gets
 an expiry mark, so that the missing log is not reported as a fault. Receipts and marks are deleted after their objects.
+
+Details of safety rule 54 (archives):
+
+* A base is verified before encryption, and read back before older objects are deleted. Retention keeps each timeline's
+  last base, and deletes bases before their logs.
 """
 
 from __future__ import annotations

@@ -6,6 +6,12 @@ attempt that loses the least becomes the backup. See safety rule 51 (damage neve
 Invariants:
 * No entry after a lost entry is applied, because its result may depend on the lost entry.
 * If the backup may lack a revision that clients have seen, it cannot be restored without a revision jump.
+
+Details of safety rule 51 (damage never spreads):
+
+* An offline salvage reports every way in which its backup can differ from the acknowledged state. It never silently
+  substitutes an older version, drops a lease or disables authentication. It uses a record from an unreachable page only
+  if the digest confirms it, applies no entry after a lost one, and tracks entries that use lost data.
 """
 
 from __future__ import annotations

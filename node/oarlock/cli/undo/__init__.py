@@ -8,4 +8,10 @@ Invariants:
 * An undo never overwrites a change that was made after its plan.
 * An undo skips keys that have a lease in either state, so it never revives a lock.
 * Only a confirmed plan is saved, and a saved plan can be resumed after an interruption.
+
+Details of safety rule 55 (undo):
+
+* A plan that has been paused for 10 minutes needs `--resume`, because the same command can refer to a later accident.
+* Each Kubernetes object gets its own revision, because Kubernetes' watches cannot resume within a revision.
+* Recorded times can decrease, so a time is compared with all retained revisions, and is rejected if it is ambiguous.
 """

@@ -2,6 +2,10 @@
 
 The cluster detects a key that was created and deleted again only while it has the history. A long undo therefore reads
 the recent deletions regularly, and then needs only the history after them.
+
+Details of safety rule 55 (undo):
+
+* If that history is lost anyway, the user must confirm the rest of the plan again.
 """
 
 from __future__ import annotations

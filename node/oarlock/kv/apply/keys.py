@@ -1,6 +1,13 @@
 """Applies Put, Delete and Revert, which change keys, and Compact and Begin, which change only the revisions.
 
 Put and Delete have the same effect as a transaction with one step. They bypass `RevisionWriter` to save function calls.
+
+Details of safety rule 55 (undo):
+
+* `Revert` compares each key's modification revision with the planned one. For an absent key, it looks for a later
+  tombstone, because the key may have been created and deleted again.
+* Members sweep at different times, so `Revert` fails if it would need compacted history.
+* `Revert` never attaches a lease, and treats a leased key as a conflict.
 """
 
 from __future__ import annotations

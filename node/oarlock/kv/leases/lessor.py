@@ -17,6 +17,19 @@ longer than the time between leader changes. The leader clears a lease's checkpo
 for that lease.
 
 A million keys can have a TTL, so most of their deadlines are kept in the state instead (see ttl_key_deadlines.py).
+
+Details of safety rule 29 (lease timing):
+
+* A TTL starts when the leader applies the grant. Only a lease that is about to expire gets a timer of its own.
+* An expiry command has no effect in an entry of a different term, because the next leader has restarted the TTL. It
+  also has none if a command has restarted the TTL since, which changes the lease's sequence number.
+* At most 0.5 s of a pause of the leader counts toward a TTL, because keepalives may be waiting in its sockets.
+* An expiry waits for the heartbeat round of the requests that have arrived, and each later retry extends the lease. In
+  a burst, this starts only when the keepalive's turn comes.
+* The leader responds to a keepalive only after its no-op and a heartbeat round (rule 9, linearizable reads), so a
+  deposed leader renews nothing.
+* A keepalive waits for a revocation that is in flight.
+* Some keepalives are accepted beyond the limits for reads and writes, so a backlog cannot crowd them out.
 """
 
 from __future__ import annotations

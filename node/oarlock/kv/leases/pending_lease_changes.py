@@ -8,6 +8,12 @@ therefore uses its applied state to respond to a keepalive, unless a pending com
   acknowledge such a write, and it does so only after applying the write. No client can have seen the write's result
   yet, so the keepalive can be treated as if it happened before the write. If these writes were not ignored, clients
   competing for a key would delay the keepalives of the key's holder.
+
+Details of safety rule 29 (lease timing):
+
+* Before it rejects a keepalive, the leader applies all committed entries, because one of them could grant the lease.
+* A keepalive does not wait for permission changes of the leader's own term either. It does wait for the conditional
+  writes and permission changes of earlier terms, which may have been acknowledged.
 """
 
 from __future__ import annotations

@@ -4,6 +4,13 @@ A position in history consists of a revision and a sub-revision. A background ta
 versions in revision order. The changes of a revision are available until the sweep has passed that revision (see
 `oldest_complete_revision`). The previous values of the changed keys are deleted sooner, as soon as the sweep reaches
 that revision (see `oldest_revision_with_previous`).
+
+Details of safety rule 42 (watch progress):
+
+* A damaged page can hide changes, but an intact history can have gaps too, which the state does not record
+  (`last_gap`). A gap is therefore never evidence of damage. Unless it ends at revision 1 or at the compaction revision,
+  the watch waits for a page check, which only a lack of space abandons. If the pages are intact, the member accepts all
+  gaps up to its current revision. Otherwise, the watch fails.
 """
 
 from __future__ import annotations

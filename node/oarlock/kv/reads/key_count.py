@@ -2,6 +2,10 @@
 
 The count runs once, in small steps, and continues after a restart. Writers keep it up to date for the keys that it has
 passed (see `StoreMetadata`).
+
+Details of safety rule 22 (store layout):
+
+* Members count on their own schedule, so the number is not hashed, and no command may depend on it.
 """
 
 from __future__ import annotations

@@ -10,6 +10,14 @@ Invariants (safety rule 36, replicated permissions):
 * While authentication is disabled, only members can issue tokens. Otherwise any client could issue itself a token, and
   use it after authentication is enabled. The exception is `Setup` in `user_commands.py`.
 * A token that is not a user and has no roles is stored exactly as in cluster version 2.
+
+Details of safety rule 36 (replicated permissions):
+
+* Applying checks only that the token exists, also for an idempotent retry, so a revoked token cannot fetch a stored
+  result.
+* A change of permissions replaces the token with the same secret and a new number. A command in flight gets
+  `rights_changed` and `not_applied`, because 401 would wrongly call the secret invalid.
+* Only the check of a token's expiry on arrival uses the member's own clock.
 """
 
 from __future__ import annotations

@@ -1,6 +1,12 @@
 """Defines the log commands that manage users and roles. They require cluster version 5.
 
 Their tags continue those of `AuthChange`. No command contains a password or a session token.
+
+Details of safety rule 36 (replicated permissions):
+
+* Only administrators change users and roles. While authentication is disabled, `--allow-auth-setup` accepts changes
+  from anyone, wrapped in `Setup`. Applying never reads that option, and `Setup` fails once authentication is enabled.
+  Without the option, no client can disable authentication.
 """
 
 from __future__ import annotations

@@ -3,6 +3,16 @@
 Invariants (safety rule 36, replicated permissions):
 * A command that changes a token's permissions or password also gives that token a new number.
 * A command is checked completely before it changes a user or a role. The checks have the same order as in etcd.
+
+Details of safety rule 36 (replicated permissions):
+
+* Changing a role, a user's roles or a password renumbers the affected tokens, in the order of their names. Roles are
+  part of the state hash.
+* A role can grant a single key, so an operation on a prefix or a lock must check that whole range.
+* Revoking a lease or setting its TTL requires permission to write all its keys, which applying checks. Seeing its keys
+  requires permission to read all of them.
+* Issuing a token never replaces a user, and the operator never revokes a user.
+* A restore keeps or drops users and roles together. An import never grants more than etcd did.
 """
 
 from __future__ import annotations

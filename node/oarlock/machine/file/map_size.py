@@ -6,6 +6,13 @@ single-board computers, provide 512 GiB per process, and `ulimit -v` may reduce 
 A process uses the same map size for every state file, and members on identical hosts choose the same size. The size is
 computed only once. If it were computed again when a snapshot is installed, the result would depend on the other memory
 maps that are open at that moment.
+
+Details of safety rule 5 (disk failures and full disks):
+
+* LMDB's map reserves 1 TiB of address space, or the largest power of two of which three maps fit, because three states
+  can be open at once. One eighth of the map is reserved for deletes and for entries that are already committed. The
+  leader rejects puts as soon as a single participating voter has only this reserve left, because every member must
+  apply every entry, and address space cannot be enlarged.
 """
 
 from __future__ import annotations

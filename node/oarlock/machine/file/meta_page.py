@@ -7,6 +7,11 @@ provided that none of that transaction's pages has been overwritten. See safety 
 Invariants:
 * Only the layout of LMDB 1.0 on 64-bit hosts is accepted.
 * A page is accepted only if its fields agree with LMDB's public API.
+
+Details of safety rule 46 (checkpoints):
+
+* If the layout is unknown, the member takes no checkpoints and retains snapshots. It never deletes a state file that it
+  cannot rebuild.
 """
 
 from __future__ import annotations

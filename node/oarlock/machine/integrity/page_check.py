@@ -8,6 +8,16 @@ The added rules are that no tree has flags, and that the nodes of a page fill it
 second rule fails after any change to the page's record count, or to the position or the size of a node.
 
 The verifier needs two bytes of memory for each page, and eight more for each free page.
+
+Details of safety rule 50 (record checks):
+
+* Reads cannot detect a damaged page, so results can be wrong until the page check finds it. A lost write can leave a
+  valid structure, which is never fenced. Only the scrub's sums reveal it, and a later write can hide it permanently. A
+  damaged free list can make LMDB overwrite other records.
+* Detecting such damage on every read may cost at most 5% of a read or put, which rules out three designs. LMDB's page
+  checksums are not in py-lmdb, need a slow chunked map, and would be invalidated by earlier releases. Checking a page
+  on first use repeats each search in Python, and misses later damage. Links between neighbors double the writes, and
+  miss outdated pages.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 Each step uses its own read transaction (safety rule 25, short read transactions), and entries can be applied between
 the steps. A pass checks every record that exists during the whole pass. See tree_check.py.
+
+Details of safety rule 50 (record checks):
+
+* The scrub reads two records for each one created ahead of it, so a pass ends under any load. A resumed pass omits the
+  sum of the tree in which it resumes.
 """
 
 from __future__ import annotations

@@ -6,6 +6,12 @@ it only to load its pages. LMDB waits for the disk without the GIL. The event lo
 Invariants:
 * Every result and every error comes from a read on the event loop, so the threads cannot affect consistency.
 * Reads are never interrupted while their pages are in memory, however long they take.
+
+Details of safety rule 25 (short read transactions):
+
+* A `read()` block and a single value from before cluster version 5 cannot be interrupted.
+* Applying is never interrupted, but yields after 64 keys or 8 pages of a value. The sweep and the scrub end their step,
+  and repeat the interrupted part later.
 """
 
 from __future__ import annotations

@@ -12,6 +12,12 @@ only in the memory of one member.
 A pin cannot restore versions that have been deleted, and it does not check whether its revision is compacted. To reject
 a compacted revision, check the revision with `Environment.reader` in the same event loop iteration that creates the
 pin.
+
+Details of safety rule 24 (non-blocking apply):
+
+* A transaction pins before it is proposed, because a compaction can follow in the same entry. A pin ends after 60 s or
+  when a snapshot replaces the state, and cannot bring back swept data. The read then continues until its revision is
+  compacted.
 """
 
 from __future__ import annotations

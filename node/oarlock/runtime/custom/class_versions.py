@@ -1,6 +1,13 @@
 """Decides when a new version of a custom state machine's class becomes active. See safety rule 34 (mixed versions).
 
 The leader activates a version once every member runs it and none holds it. The executor then runs the migration.
+
+Details of safety rule 34 (mixed versions):
+
+* Only the leader runs the migration, and the entry holds the changes. These include the deletion of all data that the
+  class declares as `Removed`.
+* The leader activates no class version while any handshake holds it, unless the leader has applied an entry of its own
+  term and no class version is active.
 """
 
 from __future__ import annotations

@@ -7,6 +7,11 @@ Invariants (safety rule 34, mixed versions):
 * Only the members that the leader hears are compared. They are a quorum, and an absent member is compared when it
   returns, under safety rule 26 (state hash comparison).
 * No state is replaced unless the user has chosen the leader's state, by deploying a newer version of the class.
+
+Details of safety rule 34 (mixed versions):
+
+* A changed class could replay the old calls differently. After the activation of version 3, each member therefore takes
+  a snapshot and deletes its older ones. If it restarts before that, it checks the replay against its intact state file.
 """
 
 from __future__ import annotations

@@ -2,6 +2,16 @@
 
 See safety rule 58 (impaired members). All durations are multiples of the *unit*, which is the election timeout, but at
 least a second, because healthy disks stall for shorter periods.
+
+Details of safety rule 58 (impaired members):
+
+* Each member judges itself, and its heartbeat replies carry the result. The leader's heartbeats say whether a quorum
+  works well without the receiver. Only then does slowness count, and only then does a member leave its clients. The
+  leader never drains its clients. An impaired member is ready again after one timeout without that report, or after
+  four during an election. A drain starts only while the disk hangs or committed entries are late.
+* An impaired member reports `Lagging`, because released programs parse the states. Its storage stays healthy, because a
+  quorum recovery reads that as "the data is intact".
+* Each drain has an owner, so that a removal's drain and a drain for health do not cancel each other.
 """
 
 from __future__ import annotations

@@ -5,6 +5,10 @@ rule 11, heartbeats before data). A thread verifies a file that takes less time 
 
 * Only a verdict is evidence of damage. A child that is killed or runs out of memory causes an OSError.
 * The child does not outlive a canceled call, or this process.
+
+Details of safety rule 51 (damage never spreads):
+
+* A child process verifies files above 1 MiB. If the child fails, the copy is not used, but nothing counts as damaged.
 """
 
 from __future__ import annotations

@@ -8,6 +8,11 @@ Invariants:
 * A failed write or fsync is fatal and is never retried. See safety rule 5 (disk failures and full disks).
 * A full disk is not fatal. The frames stay queued, nothing is acknowledged, and the write is retried until there is
   space.
+
+Details of safety rule 3 (no silent truncation):
+
+* No watermark covers the latest group commit, so damage to it would look like a torn tail. The writer therefore appends
+  an empty frame within 10 ms of becoming idle.
 """
 
 from __future__ import annotations

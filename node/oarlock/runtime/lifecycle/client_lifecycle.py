@@ -6,6 +6,17 @@ table. See safety rule 43 (client lifecycle).
 * etcd's clients do not retry a rejected write. During a planned start, stop or leadership transfer, a call therefore
   waits or is served, and clients are redirected only through their connections.
 * The status never waits, and a stale read never waits for a leader.
+
+Details of safety rule 43 (client lifecycle):
+
+* A request waits for a starting member before any check of permissions or of a pending cluster version.
+* A stopping member transfers leadership, sends GOAWAY, and only then ends streams. It leaves Raft after the remaining
+  calls or the drain timeout.
+* A request that the former leader has certainly not processed goes to the next leader. This includes keepalives,
+  because the client would give up its lease.
+* A login with a locally known token is a stale read. A member that cannot decide on a login sends the Go client
+  elsewhere, with a status that the client retries for that method (`api/etcd/redirects.py`).
+* A lock request that a drain ends keeps its queue entry. A watch's final notification follows rule 42 (watch progress).
 """
 
 from __future__ import annotations

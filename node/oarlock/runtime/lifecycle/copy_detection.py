@@ -3,6 +3,16 @@
 The member also accepts no peer until the check is complete. If the directory is a copy, the member enters the state
 Copied. In that state, the member does not run Raft, so it has no peers and cannot vote. It can leave the state through
 a quorum recovery. See safety rules 37 (quorum recovery), 38 (copy isolation) and 39 (duplicate processes).
+
+Details of safety rules 38 (copy isolation) and 39 (duplicate processes):
+
+* The scope is stored in the same write as the cluster ID. If an earlier release has dropped it, the member derives it
+  from the peer URLs of every configuration that may be active, before it contacts or accepts a peer. Without a
+  configuration, it stores the scope at a later start.
+* A copy starts no driver, and does not modify its log, snapshots or identity.
+* A copy never reports the original's URLs, because the tools and the operator would act on the original.
+* A member that starts at a new address first contacts its previous one, and becomes `Copied` if its node ID responds
+  there. This works even if the original runs an earlier release.
 """
 
 from __future__ import annotations

@@ -5,6 +5,12 @@ Invariants:
 * The copy is recorded in a checkpoint only when it has the index and the hash of the current state, and applying is
   paused. Until then, any obstacle cancels the run and deletes the copy. From then on, the run is never canceled.
 * The copy is not swept before the switch, so it has every revision that a request may have pinned.
+
+Details of safety rule 52 (defragmentation):
+
+* A run finishes the sweep, holds the log from the applied index, and writes and verifies the copy. It replays the log
+  into the copy, and pauses applying only for the last entries. The old file is deleted when no thread reads it.
+* A custom state machine needs cluster version 3, or the replay would run its commands again.
 """
 
 from __future__ import annotations

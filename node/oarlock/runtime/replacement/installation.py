@@ -4,6 +4,14 @@ Invariants:
 * The snapshot stays published and unchanged until a durable checkpoint names the new state file.
 * No entry is applied to a state file that is still a hard link to a published snapshot.
 * The log has format 2 before the member gives up its snapshots (rule 47, snapshot policy).
+
+Details of safety rule 18 (snapshot installation):
+
+* If a copy would leave too little space for the log, the state file is a hard link to the snapshot (`should_link`, also
+  at startup). This requires cluster version 5, checkpoints and log format 2. After the checkpoint and before it applies
+  an entry, the member durably deletes its older snapshots and then the snapshot's name, even across a restart.
+* The old state stays open until its last reader has finished. A watch continues in the new state, or gets 410
+  (`compacted`) if that state lacks its history.
 """
 
 from __future__ import annotations

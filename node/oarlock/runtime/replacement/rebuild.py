@@ -3,6 +3,11 @@
 Invariants:
 * The damaged file is not read.
 * The replacement is compared with the damaged state before the switch (`state/result_check.py`).
+
+Details of safety rule 51 (damage never spreads):
+
+* The replacement holds only committed entries, and reaches the previous applied index before it serves. A running
+  member deletes the damaged file only after the checkpoint record names the replacement.
 """
 
 from __future__ import annotations

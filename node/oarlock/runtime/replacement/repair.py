@@ -11,6 +11,14 @@ need not be the leader. See safety rule 51 (damage never spreads).
 
 Only the state is wrong, so the member keeps its log and the votes that it has cast. Readers see either the complete old
 state or the complete new state.
+
+Details of safety rule 51 (damage never spreads):
+
+* The member reports `Lagging`, because the operator would replace a `Corrupt` member.
+* While a repair is possible, it serves no clients, transfers leadership and does not campaign. After four election
+  timeouts without a leader, it campaigns anyway, because it may have the only complete log.
+* Open watches end before every repair does, because they can have missed events, or be ahead of the new state. They end
+  as compacted, because clients resume after any other error.
 """
 
 from __future__ import annotations

@@ -5,6 +5,13 @@ nothing, because a slow link or a paused process may have delayed it. Each side 
 other side is ahead, and a follower reports its result to the leader. No delay can increase such a result.
 
 See safety rule 36 (replicated permissions) for what a leader does if its clock is far ahead.
+
+Details of safety rule 36 (replicated permissions):
+
+* Creating a token or a user deletes the expired tokens. A leader rejects these commands if its clock is provably five
+  minutes ahead of a majority of the voters.
+* If clock reports are outstanding and a token may be deleted, such a command waits up to three seconds for them.
+  Without proof, it is proposed.
 """
 
 from __future__ import annotations

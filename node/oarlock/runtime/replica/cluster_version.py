@@ -4,6 +4,11 @@ Invariants:
 * The version never falls, and never exceeds what a member of the configuration supports.
 * It always reaches `OLDEST_SERVED_VERSION`, which every member that can connect supports. Neither an absent member nor
   a hold prevents that, because the cluster accepts no write before.
+
+Details of safety rule 34 (mixed versions):
+
+* The leader does not raise the version above 5 while any member's handshake holds it. To learn which version is active,
+  a new leader first applies an entry of its own term.
 """
 
 from __future__ import annotations

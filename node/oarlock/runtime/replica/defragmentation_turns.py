@@ -2,6 +2,10 @@
 
 A follower states its stage in each `Report`, and the leader grants the turn in its reply. The turns only keep a
 majority's disks from being busy at once. No data depends on them, so a member that stops reporting loses its turn.
+
+Details of safety rule 52 (defragmentation):
+
+* A requested run needs no turn. A leader grants turns even if its own runs are off.
 """
 
 from __future__ import annotations

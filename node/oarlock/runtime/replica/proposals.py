@@ -10,6 +10,15 @@ Invariants:
   it did not propose the write.
 * A rejection has the outcome `not_applied` only if the write can never be applied. See safety rule 8 (write outcomes).
 * A write whose client has left is neither proposed nor forwarded, because that client may have moved on.
+
+Details of safety rules 8 (write outcomes) and 32 (entry batching):
+
+* The outcome is `unknown` if the entry was truncated or is covered by an installed snapshot, if the leader stepped down
+  or the member stops, or if the connection broke after forwarding. It is also `unknown` if an earlier command of the
+  same request has changed the state.
+* An entry holds at most 1 MiB or 512 commands, or one larger command. At most 64 MiB of writes are in flight on a
+  member, and further writes wait for admission within the memory budget. The leader takes forwarded writes up to twice
+  that limit. It returns others unproposed, and their sender forwards them again for up to 3 s.
 """
 
 from __future__ import annotations

@@ -9,6 +9,10 @@ Invariants:
 * Work that can wait stops growing earlier than work that would be refused. No wait for memory outlasts `wait_seconds`.
 * A request that waits for its client holds no grant, but only the memory of its buffers. If such buffers keep a read
   from starting, their callers count as heavy, so the clients that do not read are disconnected.
+
+Details of safety rule 53 (fair sharing):
+
+* A request never waits for working memory while it holds some, so waiting cannot deadlock.
 """
 
 from __future__ import annotations

@@ -7,6 +7,11 @@ a caller.
 Invariants:
 * Only one step can exceed the budget of an iteration. The next iterations then run only short work.
 * The budget grows with the time that short work takes, so a flood of small requests cannot starve long work.
+
+Details of safety rule 53 (fair sharing):
+
+* Work whose size a client controls runs in steps of one scheduler, because separate slices would add up. A thread is no
+  substitute, because it takes the GIL whenever the event loop calls LMDB.
 """
 
 from __future__ import annotations

@@ -19,6 +19,11 @@ caller a second time, and those of the same connection a third time:
 * One connection starts five uploads. Its sixth waits, because 3 * 20 MiB exceeds 48 MiB. That is a sixth of the budget.
 * A caller with a new connection for each upload starts seven, because 2 * 28 MiB exceeds 48 MiB. That is a quarter.
 * Beside those seven, a different caller's upload starts at once, because its sum is only 28 MiB.
+
+Details of safety rule 53 (fair sharing):
+
+* If goals conflict, this is their order: memory stays bounded; keepalives and other callers keep moving; nothing waits
+  while memory is plentiful; a burst waits instead of failing.
 """
 
 from __future__ import annotations

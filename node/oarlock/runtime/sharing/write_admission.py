@@ -8,6 +8,11 @@ Invariants:
 * A waiting write has not been proposed, so its rejection has the outcome `not_applied` (safety rule 8, write outcomes).
 * A write that may wait until its client gives up is rejected only if no write has completed for the time limit.
 * A member's own commands, such as lease expiries, and writes that a peer has already admitted never wait.
+
+Details of safety rule 53 (fair sharing):
+
+* The receiving member admits a write before proposing or forwarding it. The leader does not queue it again, because it
+  sends one reply for a batch.
 """
 
 from __future__ import annotations

@@ -6,6 +6,12 @@ All other snapshot work takes priority over compression. If compression fails, t
 saved. If it succeeds, the member does not count the saved space as free. It reserves that space, so that the next
 snapshot fits even if the disk fills up. See safety rules 5 (disk failures and full disks) and 19 (snapshot
 retention).
+
+Details of safety rule 19 (snapshot retention):
+
+* The older snapshot is compressed if it is at least as large as a segment. The original is deleted only when the
+  compressed file is durable and decompresses to the right digest.
+* A compressed snapshot is never sent. If no other snapshot remains, the member takes a new one immediately.
 """
 
 from __future__ import annotations

@@ -3,6 +3,11 @@
 Invariants:
 * A snapshot is published only after its digest and all its records are verified (rule 51, damage never spreads).
 * There is at most one partial download. It is kept for a while after a failure, so that the download can resume.
+
+Details of safety rules 18 (snapshot installation) and 19 (snapshot retention):
+
+* A member keeps one partial download for up to two minutes, but never resumes one whose sync has failed.
+* Each range request names the digest in `If-Match`, so parts of different snapshots are never mixed.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 Otherwise the kernel would write a whole file in one burst, and every sync of the log would wait behind it. Until then,
 the unwritten pages would also count toward the member's memory limit.
+
+Details of safety rule 20 (snapshot scheduling):
+
+* A copy or download above 128 MiB is synced every 2 MiB, and then pauses for as long as the sync took, so that it
+  neither fills memory nor starves the log.
 """
 
 from __future__ import annotations

@@ -4,6 +4,17 @@ Invariants:
 * A member stops retaining snapshots only after its log durably has format 2.
 * The format is raised only for a verified state of cluster version 5, which is a durable checkpoint or a received
   snapshot from which the log restarts. The format therefore proves these conditions after a restart.
+
+Details of safety rule 47 (snapshot policy):
+
+* Load never ends retention. A member that delays a snapshot keeps its earlier ones and their log.
+* An earlier release reports `Outdated` for log format 2. It would otherwise report `Corrupt`, or delete the only copy
+  of the state.
+* A temporary snapshot is deleted only if a durable checkpoint of the current file covers it, and the state is neither
+  damaged nor being repaired. Its log is kept from the start of the copy until the deletion is durable. On a full disk,
+  even a pinned temporary snapshot is deleted.
+* A member in log format 2 that should retain snapshots, but has none, takes one as soon as that leaves space for the
+  log. Until then, it reports a failed snapshot.
 """
 
 from __future__ import annotations

@@ -1,6 +1,25 @@
 """Decides what a member does next with its snapshots. The functions are pure, and all sizes are in bytes.
 
 See safety rules 19 (snapshot retention), 20 (snapshot scheduling) and 47 (snapshot policy).
+
+Details of safety rules 19 (snapshot retention) and 20 (snapshot scheduling):
+
+* A member that is low on space can delete the older snapshot and its log, after verifying the newest one. The next
+  snapshot must fit afterward, and is taken immediately if it is due. Puts would otherwise fill the space, and the
+  member could never truncate its log.
+* From cluster version 5 on, a member with checkpoints raises the configured number of entries by the same number for
+  each full 256 MiB of the snapshot. It also replaces snapshots that exceed twice its state by more than a segment.
+* The time of a replay depends on its operations, which are commands or changed keys. While checkpoints are suspended,
+  the log therefore also counts as too long after 75,000 commands, unless the user has set its threshold. After 100,000
+  operations without a complete snapshot, checkpoints resume, which costs less for bulk writes.
+* After a snapshot, a member rests for 19 times the elapsed time of copying, hashing, verifying and compressing, which
+  limits that work and its disk load to 5%. Only compression and snapshots that are due by the log's size wait.
+* The rest ends when the log exceeds four times its threshold, which bounds a replay and a catch-up. A member rests only
+  while its free space is at least four times its state plus 192 MiB. It never rests below cluster version 5, without
+  checkpoints, or if the user has set the threshold.
+* A member that is low on space first finishes its sweep. It takes a snapshot early if that frees at least a segment and
+  a quarter of the snapshot's size. It never starts a snapshot that would not fit, because the attempt would use up the
+  space for the log.
 """
 
 from __future__ import annotations

@@ -7,6 +7,10 @@ Invariants:
   that it covers are durable in this member's log.
 * The log is kept after every published snapshot, and after a snapshot that is being taken.
 * The event loop never blocks on file I/O.
+
+Details of safety rule 19 (snapshot retention):
+
+* The newest snapshot's digest is checked 30 s after a start.
 """
 
 from __future__ import annotations

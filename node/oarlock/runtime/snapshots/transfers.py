@@ -4,6 +4,12 @@ Invariants:
 * A snapshot that a peer downloads is pinned (protected from deletion), together with the log after it. The pin expires
   if the peer makes no progress, or if it holds back too much of the log.
 * A client pins nothing, because it needs no log, and an open file stays readable after its deletion.
+
+Details of safety rule 19 (snapshot retention):
+
+* A pin ends after 60 s without progress, or when the log after the snapshot exceeds both 1 GiB and the snapshot's size.
+  A responding peer that verifies or catches up gets one more second for every 4 MiB.
+* When a peer rejects a snapshot, the sender verifies its file, or it would keep offering a damaged one.
 """
 
 from __future__ import annotations

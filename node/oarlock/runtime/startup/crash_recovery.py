@@ -7,6 +7,17 @@ The recorded state file is deleted only if a verified snapshot and the log can r
 
 See safety rules 2 (torn tail or corruption), 3 (no silent truncation), 4 (rewrite after recovery), 18 (snapshot
 installation), 21 (state file reuse) and 46 (checkpoints).
+
+Details of safety rules 5 (disk failures and full disks), 21 (state file reuse) and 46 (checkpoints):
+
+* If the log lacks space at startup and the ballast is gone, the member deletes its state file only if a verified
+  snapshot can rebuild it. Otherwise, it cuts off the part that was added since the checkpoint.
+* An I/O error or a missing permission says nothing about a file, so the process exits.
+* A log that ends before the checkpoint has lost durable entries, so the member is `Corrupt`.
+* The clean-stop marker of releases up to 0.3.0 is valid for one start, if the log or a snapshot confirms the file's
+  index and term. The current code never writes it, so those releases never overwrite the pages of a checkpoint.
+* At startup, the member rewrites the record, restores both meta pages and pins the file before the first write. The log
+  must continue from the checkpoint, and the state must have the recorded hash.
 """
 
 from __future__ import annotations

@@ -2,6 +2,17 @@
 
 The function is pure. Some facts are expensive, or appear only when a file is opened. The caller therefore carries out
 the chosen step, adds what it has learned to the evidence, and asks again, until a step yields a state.
+
+Details of safety rule 21 (state file reuse):
+
+* Pages after the checkpoint are never trusted, even if only the process crashed: the kernel can lose them, and the
+  stored state hash would not reveal that.
+* A freeze and a quorum recovery need no snapshot. They use the record, and a verified copy of the checkpoint.
+* After an unclean stop, a file with a different inode number may be a copy of a running member, which can combine a
+  record with reused pages. The member therefore prefers a snapshot. Without one, it verifies the whole file.
+* A member also prefers a snapshot if its file is larger than half of the LMDB map. After an unclean stop, it does so if
+  calls from before cluster version 3 follow the checkpoint, because a rollback would destroy the evidence for their
+  replay check.
 """
 
 from __future__ import annotations

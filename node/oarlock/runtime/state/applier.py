@@ -10,6 +10,15 @@ Invariants:
 * A backlog is applied in steps of the scheduler, however often `run` is called (safety rule 53, fair sharing).
 * A job never continues past a checkpoint, which is a log index at which all members record a state hash for comparison.
   See safety rule 26 (state hash comparison).
+
+Details of safety rules 5 (disk failures and full disks) and 27 (follower apply batching):
+
+* A member that lacks the space, a file descriptor, a thread or the memory to apply an entry reports that it is not
+  ready, and retries.
+* A follower waits up to 100 ms for a larger batch. A read or a new watch ends the wait. So does a change of
+  permissions, or the follower would keep using the old ones.
+* A follower with watchers waits only if it has uncommitted entries, and then for at most 2 ms.
+* A job takes no further entries once it has 256 KiB, because a large transaction would enlarge the file.
 """
 
 from __future__ import annotations

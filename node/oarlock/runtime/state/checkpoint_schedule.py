@@ -6,6 +6,15 @@ Frequent checkpoints therefore add few writes. They keep the syncs, the growth o
 Without a checkpoint, LMDB reuses the same few pages, and the page cache absorbs most writes. A busy member with a small
 state therefore suspends its checkpoints, because its retained snapshots already bound the replay. They resume if a
 due snapshot is delayed, or does not keep up with the writes.
+
+Details of safety rule 46 (checkpoints):
+
+* Applying and sweeping wait while three intervals are not durable. Bulk writes get earlier checkpoints, because their
+  keys may be scattered. An empty state gets no checkpoint.
+* A pin halves the throughput of small puts on a slow disk. A member that retains snapshots of a state below 256 MiB
+  therefore suspends checkpoints while it writes about 4 MiB in five seconds. It clears both records before it closes
+  the pin. This requires the whole log or a snapshot that this process took of the current state, a checked log after
+  it, and no delayed snapshot. The member takes a checkpoint when any condition ends, and when it stops.
 """
 
 from __future__ import annotations

@@ -5,6 +5,12 @@ Invariants:
 * A record is stored only after the member's own log is durable up to the record's index.
 * A state file is never deleted while a copy of the record may name it.
 * The record is cleared only if a retained snapshot and the log can rebuild the state.
+
+Details of safety rule 46 (checkpoints):
+
+* A failed write of the record may have reached the disk, so both pins and both files are kept after it.
+* The record alone selects the state file. A new file and its name are durable before a record names it. The member
+  switches, and deletes the old file, only after both copies name the new one.
 """
 
 from __future__ import annotations

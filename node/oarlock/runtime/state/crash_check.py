@@ -5,6 +5,10 @@ its replay, or from a signal such as SIGSEGV, SIGBUS or SIGABRT. Killing a membe
 
 An unreadable block causes SIGBUS, so that signal starts a check at once. The file is then still opened, so that the
 member can fence the block, and keeps the file until a repair has succeeded.
+
+Details of safety rule 51 (damage never spreads):
+
+* The check can take minutes, which is why ordinary kills do not start it.
 """
 
 from __future__ import annotations

@@ -9,6 +9,19 @@ Invariants:
   can be deleted when the disk is full. They are deleted only if the disk will then have enough space for the next
   snapshot, or if the deletion leads to a smaller snapshot (see snapshots/schedule.py). This applies only while the
   member retains snapshots (rule 47, snapshot policy).
+
+Details of safety rules 5 (disk failures and full disks) and 24 (non-blocking apply):
+
+* If fewer than a majority of the voters have enough space, the leader rejects puts with 507 (`out_of_space`). Deletes,
+  compaction and reads continue.
+* Even deleting needs some space, so the member releases a ballast file when it has too little. Another program can fill
+  the disk at any time, so the member creates the ballast at startup, if a segment and a snapshot still fit.
+* Free pages in the state file count as free space while the log and the snapshots have enough. The file shrinks only by
+  a defragmentation, so a store that had once filled its disk could otherwise reject puts forever.
+* Pages that a checkpoint pins are not free. The checkpoint interval is at most 1/64 of the free space, and on a full
+  disk each transaction waits for the previous one's checkpoint, so deleting needs no larger ballast.
+* If the state exceeds the size budget that any member has reported, the cluster keeps only five minutes of history.
+  That budget is low, because history enlarges every snapshot and the state file.
 """
 
 from __future__ import annotations

@@ -1,4 +1,14 @@
-"""Measures a member's disk space, notices deleted files, and frees space by deleting expendable quarantines."""
+"""Measures a member's disk space, notices deleted files, and frees space by deleting expendable quarantines.
+
+Details of safety rule 51 (damage never spreads):
+
+* Every second and at a stop, the member checks that its open state file still has its name. Otherwise, it copies the
+  file, because a checkpoint of a deleted file is worthless. The same holds for the open log segment, which has the vote
+  and the watermark. A deleted closed segment is a storage failure until a checkpoint covers it, and the log up to it is
+  released. Deleted snapshots, records and the lock are replaced.
+* A deleted log directory is a lasting storage failure. The identity file is rewritten before any data, so that a wiped
+  member starts as `Corrupt` and can be replaced.
+"""
 
 from __future__ import annotations
 

@@ -9,6 +9,18 @@ history waits for an additional one.
 
 However damage is found, a page check then locates the damaged pages, and the state is not used until it has finished.
 Its result is not stored, because a start finds it again.
+
+Details of safety rule 51 (damage never spreads):
+
+* The position of a scrub survives a restart, but only an uninterrupted pass is a verification for rule 47 (snapshot
+  policy).
+* The page check covers a reused file of up to 16 MiB before the member serves (`machine/integrity/page_check.py`). A
+  state of up to 512 MiB gets one CPU second within five seconds. Without a result, the check runs after the replay. It
+  repeats after five minutes or 99 times its elapsed time. Damage does not prevent opening the file, because its other
+  keys may be the only copy.
+* The check holds a read transaction, so it is abandoned if the file grows while more than four checkpoint intervals and
+  a sixteenth of the state are free. The pause then doubles, up to 20 minutes, and a scrub checks only the free list's
+  own structure instead. The next check has normal priority, and a metric shows how long it is overdue.
 """
 
 from __future__ import annotations

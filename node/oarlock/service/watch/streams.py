@@ -4,6 +4,13 @@ Invariants:
 * The watchers take turns with one message each. A message that is sent in pieces is complete before the next starts.
 * The token is checked in the same step in which an event is sent (safety rule 36, replicated permissions).
 * While the client is not reading, the stream does no work and buffers nothing (safety rule 33, bounded resources).
+
+Details of safety rule 42 (watch progress):
+
+* The revision R of a progress response (rule 42) is the last revision that the live feed has matched. The stream sends
+  its events up to R, and holds back later ones. The stream responds only if every covered watcher has all its events up
+  to R and none after, is not catching up, and starts at R + 1 or earlier (`Stream.progress_of`). Otherwise, or if the
+  stream must wait for its client, the request gets no response, and the client asks again.
 """
 
 from __future__ import annotations

@@ -5,6 +5,12 @@ it executes the next round. It keeps the changes of its unapplied rounds in memo
 execution (one run of a command) can fail to take effect, for example because the client's token was revoked. All later
 executions were based on its changes, so they cannot take effect either. This is called a conflict. The executor then
 discards all changes that it holds in memory, and continues from the applied state.
+
+Details of safety rule 40 (execution on the leader):
+
+* An execution is logged even if it fails or changes nothing, or a deposed leader could return outdated results.
+* Applying checks tokens and idempotency keys. The leader checks them early too, and logs a command that need not run
+  without executing it, because its discarded changes would cause conflicts. A wrong early check is a conflict.
 """
 
 from __future__ import annotations

@@ -4,6 +4,14 @@ This work consists of firing due timers, running periodic commands, and backfill
 
 The execution that fires a timer also removes the timer, so the timer takes effect exactly once. If that execution is
 discarded because of a conflict, the timer still exists and is fired again.
+
+Details of safety rule 41 (timers and waiting commands):
+
+* If a timer's command raises or times out, the same execution reschedules the timer or moves it to the failed timers.
+  From cluster version 5 on, only the command's own `Rejected` removes it. A failed timer keeps its key, so that a retry
+  cannot run superseded work. Retrying and discarding are executions too.
+* A round fires at most 256 timers first. If they fill the round, the next round starts with the clients' commands,
+  which would otherwise starve.
 """
 
 from __future__ import annotations

@@ -7,6 +7,11 @@ Invariants:
 * An index counts as matching only for the state whose row digest the check has reached. For any other state, such as
   an installed snapshot, the check starts again.
 * Applying an entry only records the written keys, so it runs no user code (safety rule 40, execution on the leader).
+
+Details of safety rule 40 (execution on the leader):
+
+* A leader writes index entries only with the function whose digest is recorded, and records a new digest only after it
+  has checked the whole index. A member with a different digest keeps checking.
 """
 
 from __future__ import annotations

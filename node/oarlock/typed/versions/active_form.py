@@ -3,6 +3,11 @@
 Invariant (safety rule 34, mixed versions): rows and the arguments of timers have only the fields that the active
 version stores, whichever class the leader runs. A version that is rolled back before its activation therefore leaves
 no trace, and a removed field is never stored again.
+
+Details of safety rule 34 (mixed versions):
+
+* A newer class writes index entries only if its function has the digest in the active schema. A leader with the active
+  version updates the digests with a `MACHINE` entry that changes no rows.
 """
 
 from __future__ import annotations

@@ -12,6 +12,12 @@ registering it and storing it. Only a planned rotation registers first, because 
 is stored. Every reconcile compares the Secrets with the registered tokens. If the operator is interrupted, the next
 reconcile therefore performs the missing steps. This rule requires a leader, but not a fully healthy cluster. A token's
 revocation is therefore not delayed if a member is unreachable or a Pod cannot start.
+
+Details of safety rule 36 (replicated permissions):
+
+* A RaftUser's common name contains its UID and a random suffix, so a new certificate never revives a revoked one. The
+  operator revokes a deleted RaftUser's tokens even without `spec.auth`, but disables authentication only if
+  `spec.auth.enabled` is false.
 """
 
 from __future__ import annotations

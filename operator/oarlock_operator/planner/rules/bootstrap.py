@@ -20,6 +20,11 @@ old node ID, so the operator records the seed again.
 
 The bootstrap request itself enables authentication, so the cluster stays closed if the operator stops after it. See
 safety rule 64 (secure defaults).
+
+Details of safety rule 16 (cluster ID binding):
+
+* The operator sends `force_empty` only for a RaftCluster without a recorded cluster ID, when every member is `Idle` and
+  no PVC of an earlier RaftCluster remains.
 """
 
 from __future__ import annotations

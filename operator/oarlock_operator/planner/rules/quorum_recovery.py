@@ -13,6 +13,12 @@ members, it checks the member of each Pod ordinal. Each member must either respo
 
 The same request is also used to detach a copied cluster from its original, and to let the operator manage a cluster on
 restored volumes (see `wait_for_detach.py`).
+
+Details of safety rule 37 (quorum recovery):
+
+* Neither silence nor a deleted PersistentVolumeClaim proves that a member is gone. Proof is that its Pod responds with
+  a different node ID, that its disk is bound to a Node that is gone or out of service, or that a person declares it
+  gone.
 """
 
 from __future__ import annotations

@@ -8,6 +8,11 @@ the leftover Pod joins as a learner without the flag `promote`, so that the data
 the flag when a further Pod joins, or when `spec.replicas` no longer needs one. A learner with a lasting fault
 loses its flag if that lets other members become voters, or if its promotion would raise the quorum that evictions must
 leave.
+
+Details of safety rule 60 (operations beside a fault):
+
+* The Pods above the highest voter are withdrawn while a voter's Pod is rejected, or for as long as an update can
+  proceed after one of them had a fault. Both conditions outlast the withdrawal, so the Pods do not come and go.
 """
 
 from __future__ import annotations

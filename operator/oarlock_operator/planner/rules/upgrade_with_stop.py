@@ -9,6 +9,10 @@ derived from the observed state, so an operator may stop after any of them:
 4. One write gives the StatefulSet both the new template and its replicas (`pod_templates.choose_to_write`).
 
 If the new Pods cannot start, they are repaired like any others. See safety rule 34 (mixed versions).
+
+Details of safety rule 34 (mixed versions):
+
+* If a rolling update gives an old release to a member of a newer cluster, that update is rolled back.
 """
 
 from __future__ import annotations

@@ -11,6 +11,17 @@ No PVC is deleted while it holds a quarantine that is not expendable (see `diagn
 
 A Pod cannot terminate while its disk hangs or its Node is off. The operator force-deletes it only if a user has
 requested the replacement. See safety rule 61 (requested replacements).
+
+Details of safety rule 61 (requested replacements):
+
+* A removed member writes nothing, so it no longer reports a slow disk. The decision for a new volume is therefore
+  stored on the PVC before the removal. It is erased if the request is withdrawn while the member is configured. The
+  same applies on a Node that is off. A voter that still commits stays while its PVC cannot be deleted.
+* A member with a healthy disk keeps its volume, because a statically provisioned one may have no successor.
+* A Pod is force-deleted only by its UID, after its grace period, while the requested member's PVC is terminating and no
+  configured member has its ordinal. The annotation alone is not enough, because it outlives the replacement.
+* The old process may run again. Its node ID has a tombstone (rule 15, IDs are never reused), and its successor has a
+  different volume, so it can neither vote nor damage any data.
 """
 
 from __future__ import annotations

@@ -9,6 +9,10 @@ A leader that has no estimate continues from the time of its last entry, so its 
 previous leader. Times from different terms are therefore not comparable. Each estimate belongs to one term, and a new
 leader uses only the estimate for the term of its last entry. An estimate from a different term could be too far ahead.
 Timers would then fire too early, and idempotency records would expire too early.
+
+Details of safety rule 28 (cluster time):
+
+* Estimates are lost if all members stop, so an idle leader appends a no-op every ten minutes while a timer is pending.
 """
 
 from __future__ import annotations

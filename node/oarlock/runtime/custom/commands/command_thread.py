@@ -3,6 +3,12 @@
 After it hands a batch of commands to the thread, the event loop waits up to INLINE_SECONDS for the result. Most batches
 finish in that time. The event loop does not run while it waits, so the two threads do not compete for the GIL. See
 safety rule 11 (heartbeats before data).
+
+Details of safety rule 11 (heartbeats before data):
+
+* Background threads run only code that releases the GIL. One CPU-bound thread raises the p90 latency of a batch from
+  1.7 ms to 11-15 ms (measured on two cores with Python 3.11). User code is the exception (see also rule 53, fair
+  sharing).
 """
 
 from __future__ import annotations

@@ -12,6 +12,16 @@ Invariants (safety rule 40, execution on the leader):
 * Some results are not written to the log. Such a result is returned only after a quorum has confirmed the leadership (a
   read barrier). The commands that ran earlier must also have taken effect, because the result may depend on their
   changes.
+
+Details of safety rules 40 (execution on the leader) and 41 (timers and waiting commands):
+
+* Only the proposer resubmits a logged command, and only after it has applied the conflict. A truncation is not enough,
+  because the next leader may still commit the entry (rule 8, write outcomes).
+* A new leader executes nothing until it has applied all earlier terms, and any round of its own earlier term has ended
+  or timed out.
+* A command that raises `NotYet` is logged only with `last_attempt=true`. Otherwise, `not_yet` waits until a majority
+  has confirmed the leader and the earlier executions have taken effect. A deposed leader could otherwise report an
+  empty queue after its successor has acknowledged a job.
 """
 
 from __future__ import annotations

@@ -2,6 +2,13 @@
 
 These steps need no quorum. A repair removes only one Pod at a time, even if several Pods look broken, because a member
 that the operator cannot reach may still be part of a quorum.
+
+Details of safety rule 63 (updates and outages):
+
+* Kubernetes recreates Pods from the StatefulSet, so an unproven template leaves the StatefulSet during an outage. That
+  suspension restarts no running member, and does not mark the template as failed.
+* A repair reaches the stopped members first. It restarts no running member while an updated member that was running
+  before has yet to start. If it revives none of the stopped members in time, it is suspended.
 """
 
 from __future__ import annotations
