@@ -34,9 +34,9 @@ SOURCES = (  # The outcome of a long test can depend on these paths.
 _HEAD = """\
 # Long test results
 
-`make test-long` runs the tests that take too long for CI, and writes this page. If the scenarios of a part last ran on
-different commits, its row shows the oldest commit and date. A part is **incomplete** if no scenario has failed, but
-some have no result. `tests/long-results` has the result and the commits of each scenario.
+`make test-long` writes this page. Each row shows the oldest commit and date among the results of a part's scenarios.
+A part is **incomplete** if no scenario has failed, but some have no result. `tests/long-results` has every result, and
+its `causes.toml` has the known causes of failed attempts.
 
 | Part | Commit | Date | Outcome | Result |
 |---|---|---|---|---|
@@ -45,21 +45,17 @@ some have no result. `tests/long-results` has the result and the commits of each
 _FOOT = """
 ## Parts
 
-* **tiers** runs every test of the tiers that have no part of their own, such as unit, simulation and integration.
-* **e2e** installs, scales, updates, breaks and deletes clusters under load, on a real three-Node Kubernetes.
-* **chaos** injects process, network, disk and clock faults into real members under load.
-* **alerts** causes a real fault for each alert, waits until the alert fires, and follows the runbook until it clears.
-  It builds Prometheus 3, and also repeats the tests of the rules and the dashboard with it.
-* **deployment** runs the manual's commands with a real Docker and Compose, and on three hosts with a real systemd.
-* **etcd** runs the test suites of etcd and Kubernetes against Oarlock, compares Oarlock with a real etcd, and runs
-  Patroni, CoreDNS and the client libraries for Java and Node.js.
-* **kubernetes** runs Kubernetes with Oarlock as its store. It includes Kubernetes' integration tests, fault
-  injection, a migration from etcd, and a load test of one hour.
-* **large-store** gives three voters 5 GB of data and 1 GiB of memory each. Under load, it kills the leader, replaces a
-  member and takes a backup, which it restores after deleting the cluster.
-* **limits** takes real members to the documented limits, such as 100,000 leases, while another client is served.
-* **mutants** introduces known bugs into the sources, one at a time, and checks that the tests detect each of them.
-* **soak** runs complete clusters in the simulator, with new random faults in each run.
+* **tiers** runs the tiers that have no part of their own, such as unit and integration.
+* **e2e** operates and breaks clusters under load on a three-Node Kubernetes.
+* **chaos** injects process, network, disk and clock faults.
+* **alerts** triggers each alert with a real fault, and follows the runbook.
+* **deployment** runs the manual's commands with Docker, Compose and systemd.
+* **etcd** runs the test suites and clients of etcd's ecosystem against Oarlock.
+* **kubernetes** runs Kubernetes with Oarlock as its store.
+* **large-store** tests failover, replacement and restore with 1 GiB of memory per member.
+* **limits** takes members to the documented limits.
+* **mutants** checks that the tests detect known bugs.
+* **soak** simulates clusters with new random faults.
 """
 
 

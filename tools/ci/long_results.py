@@ -3,7 +3,6 @@
 * A result applies to the content of the sources, so it stays valid in another clone and after unrelated commits.
 * A scenario runs only once on the same sources, because a repetition could hide a failure.
 * A result lists the failed attempts that directly preceded it, so a pass after several attempts is visible.
-  The page gives the cause of each attempt from `CAUSES`, or says that it is unknown.
 * A part has passed only if each of its scenarios has a result, and all of them have passed.
 """
 
@@ -11,7 +10,6 @@ from __future__ import annotations
 
 import json
 import statistics
-import tomllib
 from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import Any
@@ -25,7 +23,6 @@ A stored result also has the hash of its `sources`, and `commits`, which maps ea
 If earlier attempts have failed since the previous pass, `failed_attempts` lists their commits, oldest first.
 `failure_messages` then has the `failure` of each of those commits.
 """
-CAUSES = "causes.toml"  # For each part, this file maps "SCENARIO on COMMIT" to one line, which is written by hand.
 
 
 def read(part: str) -> dict[str, Result]:
@@ -58,24 +55,18 @@ def with_failed_attempts(result: Result, previous: Result | None) -> Result:
     return {**result, "failed_attempts": [*previous.get("failed_attempts", ()), commit], "failure_messages": messages}
 
 
-def read_causes(part: str) -> dict[str, str]:
-    file = evidence.ROOT / evidence.RESULTS / CAUSES
-    return tomllib.loads(file.read_text()).get(part, {}) if file.exists() else {}
-
-
 def summarize(
     part: str, names: Collection[str], results: Mapping[str, Result], failed_checks: Collection[str] = ()
 ) -> evidence.Run:
     """Returns the row of a part whose scenarios are `names`. At least one scenario must have a result."""
     time, commit = min((time, commit) for result in results.values() for commit, time in result["commits"].items())
-    notes, causes = [_figures(results.values())], read_causes(part)
+    notes = [_figures(results.values())]
     if missing := [name for name in names if name not in results]:
         notes.append(f"no result for {len(missing)} of {len(names)} scenarios")
     for name, result in sorted(results.items()):
         if attempts := result.get("failed_attempts"):
-            why = ", then ".join(causes.get(f"{name} on {attempt}", "unknown") for attempt in attempts)
             verb = "passed" if result["passed"] else "failed"
-            notes.append(f'"{name}" {verb} on attempt {len(attempts) + 1} (cause: {" ".join(why.split())})')
+            notes.append(f'"{name}" {verb} on attempt {len(attempts) + 1}')
     if failed := [*(name for name, result in results.items() if not result["passed"]), *failed_checks]:
         notes.append("failed: " + ", ".join(f'"{name}"' for name in failed))
     outcome = "failed" if failed else "incomplete" if missing else "passed"

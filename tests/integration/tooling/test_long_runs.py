@@ -90,7 +90,7 @@ def test_row_shows_the_oldest_commit_of_the_current_results(project: Project) ->
     project.run(failing="b")
     fix = project.change_source("fix")
     assert project.run("--fixed") == ("b", "passed")
-    assert (row().commit, row().figures) == (project.first, '3 minutes; "b" passed on attempt 2 (cause: unknown)')
+    assert (row().commit, row().figures) == (project.first, '3 minutes; "b" passed on attempt 2')
     assert project.run("--only=b; c") == ("c", "passed")
     assert row().commit == project.first
     assert project.run() == ("a", "passed")
@@ -101,13 +101,12 @@ def test_failed_attempts_are_shown_until_a_scenario_passes_on_its_first_attempt(
     project.run(failing="b")
     second = project.change_source("second")
     project.run(failing="b")
-    assert row().figures == '3 minutes; "b" failed on attempt 2 (cause: unknown); failed: "b"'
+    assert row().figures == '3 minutes; "b" failed on attempt 2; failed: "b"'
     project.change_source("third")
     assert project.run("--fixed") == ("b", "passed")
-    (evidence.ROOT / evidence.RESULTS / long_results.CAUSES).write_text(f'[chaos]\n"b on {second}" = "a full disk"\n')
     project.clone("--depth=1")
     project.run("--minutes=0")
-    assert row().figures == '3 minutes; "b" passed on attempt 3 (cause: unknown, then a full disk)'
+    assert row().figures == '3 minutes; "b" passed on attempt 3'
     assert long_results.read("chaos")["b"]["failure_messages"] == {project.first: "first", second: "second"}
     attempts = {name: result.get("failed_attempts") for name, result in long_results.read("chaos").items()}
     assert attempts == {"a": None, "b": [project.first, second], "c": None}
