@@ -49,7 +49,7 @@ LASTING_FAULTS = ("Node off", "Node off", "Pending", "crash loop", "silent", "is
 SHORT_FAULTS = ("isolated", "isolated", "crash loop", "silent", "Node off", "Pod deleted")
 RESTART_SECONDS = 15  # The fake starts a Pod immediately, so this is only the time for the operator's steps.
 ROLLBACK_SECONDS = 800  # the longest deadline of a new Pod, and the time for the rollback
-MANUAL = Path(__file__).parents[2] / "docs/concepts/design.md"
+MANUAL = Path(__file__).parents[2] / "docs/development/architecture.md"
 
 _STARTED: dict[tuple[int, bool], Sim] = {}
 
@@ -67,7 +67,7 @@ async def _start_cluster(size: int, has_tls: bool) -> Sim:
 @cache
 def read_transitions() -> frozenset[tuple[str, str]]:
     """Returns the pairs of states in the manual's table of transitions."""
-    section = MANUAL.read_text().partition("#### States of an update")[2].partition("\n#")[0]
+    section = MANUAL.read_text().partition("### States of an update")[2].partition("\n#")[0]
     rows = (line.split("|") for line in section.splitlines() if line.startswith("| `"))
     states = ((re.findall(r"`(\w+)`", row[1]), re.findall(r"`(\w+)`", row[-2])) for row in rows if len(row) == 5)
     return frozenset((before, after) for befores, afters in states for before in befores for after in afters)

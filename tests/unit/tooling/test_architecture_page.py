@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from oarlock.wire.admin_models import State
+from oarlock_operator.planner.rules.rolling_update.states import UpdateState
 
 ROOT = Path(__file__).parents[3]
 SOURCES = [*(ROOT / "node").rglob("*.py"), *(ROOT / "operator").rglob("*.py")]
@@ -24,7 +25,7 @@ def test_files_named_on_the_architecture_page_exist() -> None:
 @pytest.mark.slow
 def test_classes_and_methods_named_on_the_architecture_page_exist() -> None:
     classes = [node for path in SOURCES for node in ast.parse(path.read_text()).body if isinstance(node, ast.ClassDef)]
-    defined = {one.name for one in classes} | {state.value for state in State}
+    defined = {one.name for one in classes} | {state.value for state in (*State, *UpdateState)}
     defined |= {f"{one.name}.{method.name}" for one in classes for method in one.body if hasattr(method, "name")}
     mentioned = {name for name in NAMES if re.match("[A-Z][a-z]", name)}
     assert len(mentioned) > 30
