@@ -22,7 +22,7 @@ import msgspec
 from oarlock.client.calls import JSON, Calls
 from oarlock.client.cluster_identity import CLUSTER_HEADER, only_in
 from oarlock.client.operations import ALONE, Call, Origin, Result
-from oarlock.client.responses import error_in, error_of, foreign_response, is_temporary
+from oarlock.client.responses import error_in, error_of, foreign_response, is_temporary, with_argument_names
 from oarlock.client.retries import (
     BEFORE_THE_LOG,
     FIRST_PAUSE_SECONDS,
@@ -201,7 +201,7 @@ class Batch:
             elif not self._is_write:
                 self._read_failed(call, error_in(result.error, result.error["status"]))
             else:
-                error = error_in(result.error, result.error["status"])
+                error = with_argument_names(error_in(result.error, result.error["status"]))
                 if may_be_applied and (error.status in BEFORE_THE_LOG or is_temporary(error)):
                     call.waiter.set_exception(_unconfirmed(error))
                 elif can_retry and is_temporary(error) and error.outcome == "not_applied":

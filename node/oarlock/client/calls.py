@@ -120,9 +120,14 @@ class Calls:
     def delete(
         self, key: str, if_revision: int | None, fence: FenceSource | None, timeout: float | None = None
     ) -> Steps[bool]:
-        response = yield from self.send(
-            "DELETE", key_path(key), b"", conditions(if_revision, fence), write=WriteIdentity(), timeout=timeout
-        )
+        headers = conditions(if_revision, fence)
+        if if_revision == 0:
+            reason = (
+                "delete does not accept if_revision=0, which means that the key must not exist; pass the key's"
+                " revision, or omit if_revision"
+            )
+            raise Error(reason, code="invalid_argument", outcome="not_applied", status=400)
+        response = yield from self.send("DELETE", key_path(key), b"", headers, write=WriteIdentity(), timeout=timeout)
         return was_found(response, "key_not_found")
 
     def increment(

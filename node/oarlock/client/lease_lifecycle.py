@@ -23,7 +23,7 @@ import httpx
 
 from oarlock.client.calls import JSON, Calls, LockEntry
 from oarlock.client.encoding import invalid, lock_path, to_json
-from oarlock.client.responses import check_response, error_of, is_members_error, is_temporary
+from oarlock.client.responses import check_response, error_of, is_members_error, is_temporary, with_argument_names
 from oarlock.client.retries import (
     ATTEMPT_SECONDS,
     HEARTBEAT_SECONDS,
@@ -264,7 +264,7 @@ class LockLifecycle(LeaseLifecycle):
                 if response.status_code != 202:
                     return
                 continue
-            error = error_of(response)
+            error = with_argument_names(error_of(response))
             old_key = time.monotonic() - self._acquiring.created_at > KEY_LIFETIME_SECONDS
             if error.code == "idempotency_expired" and old_key and self.lease:
                 yield from self._calls.revoke(self.lease)

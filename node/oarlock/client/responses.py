@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import re
 import ssl
 from collections.abc import Iterable
 from typing import Any, Literal, NamedTuple
@@ -26,6 +27,8 @@ _KINDS: dict[str, type[Error]] = {
 }
 _TEMPORARY_STATUSES = (408, 421, 429, 502, 503, 504)
 _WRONG_ADDRESS_CODES = ("http_error", "no_such_route", "method_not_allowed", "unauthorized", "tls_required")
+# A member's messages about the clients' argument `ttl`. In a transaction, they start with the write's position.
+_TTL_PROBLEM = re.compile(r"(?:then\[\d+\]\.)?(lease and )?ttl_seconds (must be a number|cannot be used together)")
 
 
 class Item(NamedTuple):
@@ -90,7 +93,15 @@ class Change(NamedTuple):
 def check_response(response: httpx.Response) -> httpx.Response:
     if response.is_success:
         return response
-    raise error_of(response)
+    raise with_argument_names(error_of(response))
+
+
+def with_argument_names(error: Error) -> Error:
+    """Makes the error name the clients' argument `ttl`, instead of the HTTP API's field `ttl_seconds`."""
+    if error.code == "invalid_argument" and _TTL_PROBLEM.match(error.message):
+        error.message = _TTL_PROBLEM.sub(r"\1ttl \2", error.message)
+        error.args = (error.message,)
+    return error
 
 
 def was_found(response: httpx.Response, absent: str) -> bool:
