@@ -1,7 +1,12 @@
 """Encodes a call to a state machine's method, and converts its result to the declared type. This module does no I/O.
 
 A call names the method either with a string, or with the method itself, as in `Seats.hold`. The declared types of the
-arguments and the result are available only in the second form.
+arguments and the result are available only in the second form. The conversion has these limits:
+
+* A result whose type is `Any` or undeclared is plain JSON. An abstract type such as `Sequence` arrives as a `list`.
+* Sending back a result with a masked secret or an omitted field raises `TypeError`. In a pydantic dataclass, the
+  omitted field holds a placeholder.
+* A `datetime` keeps only its UTC offset if it passes through a custom serializer, or if a dict replaces its record.
 """
 
 from __future__ import annotations
