@@ -317,3 +317,39 @@ async def test_back_and_reload_return_to_the_same_page_of_keys(console: Console,
         await expect(first).to_have_text("+100")
     await button(page, "Previous").click()
     await expect(first).to_have_text("+050")
+
+
+async def test_leaving_asks_only_about_arguments_that_were_not_sent(console: Console, machine: Served) -> None:
+    page = await console.open(machine.url, "machine?command=store&query=get", token=machine.admin_token)
+    away, question = page.get_by_role("link", name="Load", exact=True), page.get_by_role("dialog", name=DISCARD)
+    for label, action, result in (("number", "Run", "Command result"), ("name", "Run once", "Query result")):
+        await page.get_by_label(label, exact=True).fill("5")
+        await away.click()
+        await button(question, "Cancel").click()
+        await expect(page).to_have_url(re.compile("command=store"))
+        await expect(page.get_by_label(label, exact=True)).to_have_value("5")
+        await button(page, action).click()
+        await expect(page.get_by_label(result)).to_be_visible()
+    await away.click()
+    await expect(button(page, "Pause")).to_be_visible()
+
+
+@pytest.mark.parametrize("keeps", [True, False])
+async def test_arguments_survive_a_selection_and_a_sign_in(console: Console, machine: Served, keeps: bool) -> None:
+    console.allow_statuses(401)
+    token = await machine.create_token("typing", admin=True)
+    page = await console.open(machine.url, "machine?command=charge", token=token)
+    selected, number = page.get_by_label("Selected command"), page.get_by_label("number", exact=True)
+    await selected.select_option("store")
+    await number.fill("6")
+    for name, expected in (("charge", ""), ("store", "6")):
+        await selected.select_option(name)
+        await expect(number).to_have_value(expected)
+    await revoke(machine, "typing")
+    await page.get_by_label("Keep my unsaved draft").set_checked(keeps)
+    await console.sign_in(machine.admin_token)
+    await expect(selected).to_have_value("store" if keeps else "charge")
+    await expect(number).to_have_value("6" if keeps else "")
+    if keeps:
+        await button(page, "Run").click()
+        await expect(page.get_by_label("Command result")).to_have_text("7")

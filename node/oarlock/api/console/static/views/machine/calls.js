@@ -8,10 +8,10 @@ import { runChange } from "../../lib/changes.js";
 import { h, replace, update } from "../../lib/dom.js";
 import { successiveSignals } from "../../lib/timing.js";
 import { badge, errorNotice } from "../../lib/widgets.js";
-import { argumentControls } from "./controls.js";
 
 /** @import { Page } from "../../data/pages.js" */
 /** @import { Call } from "./description.js" */
+/** @import { Drafts, Input } from "./drafts.js" */
 
 const RENDER_MILLISECONDS = 200;
 const QUERY_SECONDS = 86_400; // The member enforces the time limit, and the user can stop waiting.
@@ -19,35 +19,39 @@ const QUERY_SECONDS = 86_400; // The member enforces the time limit, and the use
 /**
  * @param {Page} page
  * @param {Call[]} commands
+ * @param {Drafts} drafts
  */
-export function commandsCard(page, commands) {
-  return callsCard(page, { title: "Commands", kind: "command" }, commands, commandForm);
+export function commandsCard(page, commands, drafts) {
+  return callsCard(page, { title: "Commands", kind: "command" }, commands, drafts, commandForm);
 }
 
 /**
  * @param {Page} page
  * @param {Call[]} queries
+ * @param {Drafts} drafts
  */
-export function queriesCard(page, queries) {
-  return callsCard(page, { title: "Queries", kind: "query" }, queries, queryForm);
+export function queriesCard(page, queries, drafts) {
+  return callsCard(page, { title: "Queries", kind: "query" }, queries, drafts, queryForm);
 }
 
 /**
  * @param {Page} page
  * @param {{title: string, kind: string}} names
  * @param {Call[]} all
- * @param {(call: Call, signal: AbortSignal, select: HTMLSelectElement) => HTMLElement} buildForm
+ * @param {Drafts} drafts
+ * @param {(call: Call, input: Input, signal: AbortSignal, select: HTMLSelectElement) => HTMLElement} buildForm
  */
-function callsCard({ params, permissions, signal }, { title, kind }, all, buildForm) {
+function callsCard({ params, permissions, signal }, { title, kind }, all, drafts, buildForm) {
   const calls = all.filter((call) => permissions.mayCall(call.name));
   const content = h("div", { class: "stack" });
-  const options = calls.map(({ name }) => h("option", { selected: name === params.get(kind) }, name));
+  const first = calls.find(drafts.has)?.name ?? params.get(kind); // A sign-in may have kept a draft.
+  const options = calls.map(({ name }) => h("option", { selected: name === first }, name));
   const select = h("select", { class: "mono", "aria-label": `Selected ${kind}`, onchange: show }, options);
   const nextSignal = successiveSignals(signal);
 
   function show() {
     const call = calls[select.selectedIndex];
-    const form = buildForm(call, nextSignal(), select);
+    const form = buildForm(call, drafts.inputFor(call), nextSignal(), select);
     replace(content, call.text && h("p", { class: "machine-text" }, call.text), form);
   }
 
@@ -60,11 +64,11 @@ function callsCard({ params, permissions, signal }, { title, kind }, all, buildF
 
 /**
  * @param {Call} call
+ * @param {Input} input
  * @param {AbortSignal} signal
  * @param {HTMLSelectElement} select It is disabled during a call, so that the result cannot get lost.
  */
-function commandForm(call, signal, select) {
-  const { elements, read } = argumentControls(call.parameters);
+function commandForm(call, { elements, read, markAsSent }, signal, select) {
   const output = h("div", { class: "data-viewer data-messages", "aria-live": "polite" });
   const run = h("button", { class: "primary" }, "Run");
   const controls = h("fieldset", { class: "data-fields" }, elements, h("div", { class: "row" }, run));
@@ -75,6 +79,7 @@ function commandForm(call, signal, select) {
       // With `last_attempt`, the response `not_yet` guarantees that no earlier attempt takes effect later.
       const options = { body: read(), query: { last_attempt: true }, signal };
       const response = fieldsOf(await write("POST", `v1/commands/${encodeURIComponent(call.name)}`, options, output));
+      markAsSent();
       const status = [badge("good", "Succeeded"), h("span", { class: "hint" }, `Revision ${response.get("revision")}`)];
       replace(output, h("div", { class: "row" }, status), jsonBlock(response.get("result") ?? "", "Command result"));
     } catch (error) {
@@ -94,10 +99,10 @@ function commandForm(call, signal, select) {
 
 /**
  * @param {Call} call
+ * @param {Input} input
  * @param {AbortSignal} signal
  */
-function queryForm(call, signal) {
-  const { elements, read } = argumentControls(call.parameters);
+function queryForm(call, { elements, read, markAsSent }, signal) {
   const output = h("div", { class: "data-viewer data-messages" });
   const stopButton = h("button", { type: "button", hidden: true, onclick: stop }, "Stop");
   const run = h("button", { class: "primary" }, "Run once");
@@ -117,6 +122,7 @@ function queryForm(call, signal) {
     try {
       const isLive = event instanceof SubmitEvent && event.submitter === watch;
       void (isLive ? watchQuery : runQuery)(call, read(), output, nextSignal(), stop);
+      markAsSent();
       stopButton.hidden = false;
     } catch (error) {
       replace(output, errorNotice(error));

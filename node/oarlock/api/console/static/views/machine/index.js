@@ -11,6 +11,7 @@ import { successiveSignals } from "../../lib/timing.js";
 import { errorNotice } from "../../lib/widgets.js";
 import { commandsCard, queriesCard } from "./calls.js";
 import { readDescription } from "./description.js";
+import { trackArguments } from "./drafts.js";
 import { failedTimersCard } from "./failed_timers.js";
 import { tablesCard, timersCard } from "./state.js";
 
@@ -32,12 +33,18 @@ export function mount(root, context) {
       if (source === shown) return;
       shown = source;
       const cards = { ...page, signal: nextSignal() };
+      const drafts = trackArguments(cards.signal);
       const hint = "Only an administrator can see the tables and timers.";
       replace(
         content,
         text && h("p", { class: "muted machine-text" }, text),
         page.permissions.admin && failedTimersCard(cards),
-        h("div", { class: "machine-calls" }, commandsCard(cards, commands), queriesCard(cards, queries)),
+        h(
+          "div",
+          { class: "machine-calls" },
+          commandsCard(cards, commands, drafts),
+          queriesCard(cards, queries, drafts),
+        ),
         page.permissions.admin ? [tablesCard(cards), timersCard(cards)] : h("p", { class: "hint" }, hint),
       );
     }
