@@ -83,7 +83,11 @@ async def test_only_an_administrator_can_use_the_controls(console: Console, tmp_
         admin = {"authorization": f"Bearer {token}"}
         reader = dev.http.post("/v1/tokens", json={"name": "reader", "read": [""]}, headers=admin).json()["token"]
         dev.http.post("/playground/load/start", headers=admin).raise_for_status()
-        page = await console.open(dev.url, "playground", token=reader)
+        page = await console.open(dev.url, "playground")
+        dialog = page.get_by_role("dialog", name="Sign in")
+        await expect(dialog).to_contain_text("the administrator token that oarlock auth enable printed")
+        await expect(dialog).not_to_contain_text("cluster.env")  # `oarlock dev` writes no such file.
+        await console.sign_in(reader)
         for name in ("Stop the load", "Restart m1", "Kill m1"):
             await expect(button(page, name)).to_be_disabled()
         await expect(page.get_by_text("Only an administrator can use these controls.")).to_be_visible()

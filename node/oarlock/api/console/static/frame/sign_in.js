@@ -78,7 +78,7 @@ function askForToken(reason, settings) {
 }
 
 /** @param {import("../views.js").Settings} settings */
-function tokenHelp({ kubernetes }) {
+function tokenHelp({ kubernetes, playground }) {
   /** @type {(title: string, open: boolean, steps: [string, string][]) => HTMLElement} */
   const section = (title, open, steps) =>
     h(
@@ -87,6 +87,14 @@ function tokenHelp({ kubernetes }) {
       h("summary", {}, title),
       steps.map(([text, command]) => [h("p", {}, text), h("pre", {}, command)]),
     );
+  if (playground) {
+    return section("Get a token for this development cluster", true, [
+      [
+        "Use the administrator token that oarlock auth enable printed. To get a new token, add the options --token-file and --peer of that command to the first of these commands:",
+        "oarlock cluster credentials administrator --admin\ncat administrator/token",
+      ],
+    ]);
+  }
   return [
     section("Get a token on Kubernetes", kubernetes, [
       [
