@@ -8,6 +8,7 @@ spec:
     name: three
   read: [app/]
   write: [app/]
+  lock: [locks/]
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -32,7 +33,8 @@ spec:
 
               with Client() as store:  # The Secret has the endpoint, the CA and the token.
                   while True:
-                      print("revision", store.put("app/heartbeat", time.ctime()))
+                      with store.lock("locks/web", ttl=10) as lock:  # Only one Pod at a time enters.
+                          store.put("app/heartbeat", time.ctime(), fence=lock)
                       time.sleep(1)
           volumeMounts:
             - {name: oarlock, mountPath: /var/run/secrets/oarlock, readOnly: true}

@@ -89,6 +89,13 @@ def test_resource_of_the_readme_is_the_sample() -> None:
     assert yaml.safe_load(resource) == yaml.safe_load((ROOT / "manifests/samples/three.yaml").read_text())
 
 
+def test_application_of_the_readme_is_the_sample() -> None:
+    section = manual.sections((ROOT / "README.md").read_text())["Run it on Kubernetes"]
+    _, deployment = yaml.safe_load_all((ROOT / "manifests/samples/application.yaml").read_text())
+    (container,) = deployment["spec"]["template"]["spec"]["containers"]
+    assert manual.code_blocks(section, "python") == [container["command"][-1]]
+
+
 def test_public_name_without_a_docstring_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(python_reference.client.Client.put, "__doc__", None)
     with pytest.raises(ValueError, match=r"Client\.put is public"):
