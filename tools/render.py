@@ -87,13 +87,10 @@ def updated(name: str, fill: Callable[[str], str]) -> tuple[Path, Callable[[], s
     return REFERENCE / name, lambda: fill((REFERENCE / name).read_text())
 
 
-def runbook() -> str:
-    """Returns the runbook with an updated table of alerts."""
-    text, count = reference.MARKED.subn(
-        lambda match: f"{match[1]}{alerts.table()}{match[3]}", (ROOT / alerts.RUNBOOK).read_text()
-    )
+def fill_alerts(page: str) -> str:
+    text, count = reference.MARKED.subn(lambda match: f"{match[1]}{alerts.table()}{match[3]}", page)
     if count != 1:
-        raise ValueError(f"{alerts.RUNBOOK} needs one mark for the table of alerts, and has {count}")
+        raise ValueError(f"the alert reference needs one mark for its table, and has {count}")
     return text
 
 
@@ -122,7 +119,7 @@ def main(arguments: list[str]) -> int:
         (REFERENCE / "oarlock-command.md", cli_reference.oarlock_page),
         (REFERENCE / "kubectl-raft-command.md", cli_reference.kubectl_page),
         (REFERENCE / "python-api.md", python_reference.render),
-        (ROOT / alerts.RUNBOOK, runbook),
+        updated("alerts.md", fill_alerts),
         (console_runbook.TARGET, console_runbook.render),
         (CHART / "files/alerts.yaml", alerts.rules),
         (CHART / "files/dashboards/oarlock.json", dashboard.render),

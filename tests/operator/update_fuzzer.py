@@ -8,7 +8,7 @@ step of that update, and the operator can restart at any time. These are the che
 * N56: A rollback restores exactly the template from before the update, unless that cannot read the cluster's data.
 * N57: A template that is requested during an outage takes effect without a leader. It reaches the stopped members
   first, and is rolled back if it fails.
-* N58: While the spec stays the same, each change of the update's state is in the manual's table.
+* N58: While the spec stays the same, each change of the update's state is in the table of transitions.
 
 To run new seeds:
 
@@ -34,6 +34,7 @@ from tests.operator.lasting_faults import FAULTS, count_steps, skip_time, spec_o
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.api.status import REVERT_SPEC
+from oarlock_operator.planner.rules import rolling_update
 from oarlock_operator.planner.rules.rolling_update.states import Update, derive_state
 
 OLD, NEW, NEXT = "a:0.7.0", "a:0.8.0", "a:0.8.1"  # Only the last two can read cluster version 6.
@@ -49,7 +50,7 @@ LASTING_FAULTS = ("Node off", "Node off", "Pending", "crash loop", "silent", "is
 SHORT_FAULTS = ("isolated", "isolated", "crash loop", "silent", "Node off", "Pod deleted")
 RESTART_SECONDS = 15  # The fake starts a Pod immediately, so this is only the time for the operator's steps.
 ROLLBACK_SECONDS = 800  # the longest deadline of a new Pod, and the time for the rollback
-MANUAL = Path(__file__).parents[2] / "docs/development/architecture.md"
+TRANSITIONS = Path(rolling_update.__file__).with_name("README.md")
 
 _STARTED: dict[tuple[int, bool], Sim] = {}
 
@@ -66,9 +67,8 @@ async def _start_cluster(size: int, has_tls: bool) -> Sim:
 
 @cache
 def read_transitions() -> frozenset[tuple[str, str]]:
-    """Returns the pairs of states in the manual's table of transitions."""
-    section = MANUAL.read_text().partition("### States of an update")[2].partition("\n#")[0]
-    rows = (line.split("|") for line in section.splitlines() if line.startswith("| `"))
+    """Returns the pairs of states in the table of transitions."""
+    rows = (line.split("|") for line in TRANSITIONS.read_text().splitlines() if line.startswith("| `"))
     states = ((re.findall(r"`(\w+)`", row[1]), re.findall(r"`(\w+)`", row[-2])) for row in rows if len(row) == 5)
     return frozenset((before, after) for befores, afters in states for before in befores for after in afters)
 
@@ -136,7 +136,7 @@ class UpdateScenario:
         if generation == update.world.cluster.generation and before != after:
             self.counts[f"{before} > {after}"] += 1
             if (before, after) not in read_transitions():
-                raise InvariantViolation(f"N58: the manual does not list the transition from {before} to {after}")
+                raise InvariantViolation(f"N58: the table does not list the transition from {before} to {after}")
 
     async def reconcile(self, count: int = 1) -> None:
         for _ in range(count):

@@ -42,22 +42,6 @@ its `causes.toml` has the known causes of failed attempts.
 |---|---|---|---|---|
 """
 
-_FOOT = """
-## Parts
-
-* **tiers** runs the tiers that have no part of their own, such as unit and integration.
-* **e2e** operates and breaks clusters under load on a three-Node Kubernetes.
-* **chaos** injects process, network, disk and clock faults.
-* **alerts** triggers each alert with a real fault, and follows the runbook.
-* **deployment** runs the manual's commands with Docker, Compose and systemd.
-* **etcd** runs the test suites and clients of etcd's ecosystem against Oarlock.
-* **kubernetes** runs Kubernetes with Oarlock as its store.
-* **large-store** tests failover, replacement and restore with 1 GiB of memory per member.
-* **limits** takes members to the documented limits.
-* **mutants** checks that the tests detect known bugs.
-* **soak** simulates clusters with new random faults.
-"""
-
 
 @dataclass(frozen=True)
 class Run:
@@ -82,7 +66,7 @@ def parse(page: str) -> dict[str, Run]:
 
 
 def render(runs: dict[str, Run]) -> str:
-    return _HEAD + "".join(_row(runs.get(part, Run(part, "", "", NOT_RUN, ""))) for part in PARTS) + _FOOT
+    return _HEAD + "".join(_row(runs.get(part, Run(part, "", "", NOT_RUN, ""))) for part in PARTS)
 
 
 def _row(run: Run) -> str:

@@ -1,7 +1,7 @@
 """Defines the Prometheus alerts.
 
 `tools/render.py --write` generates the rule file for the chart's PrometheusRule and the table of alerts in
-docs/runbook.md from this module. The runbook has a section with instructions for each alert name.
+docs/reference/alerts.md from this module. The runbook has a section with instructions for each alert name.
 
 * The expressions use the metrics of the members and the operator, and work with or without the `namespace` and `pod`
   labels.
@@ -42,7 +42,7 @@ class Alert:
     after: int  # minutes for which the expression must be true before the alert fires
     expression: str
     summary: str  # a Prometheus template that names the cluster or member and shows the measured value
-    when: str  # the "Fires when" column in the runbook
+    when: str  # the "Fires when" column in the alert reference
 
     @property
     def name(self) -> str:
@@ -526,9 +526,9 @@ def _lines(faster: int) -> Iterator[str]:
 
 
 def table() -> str:
-    """Returns the runbook's table of alerts, which has one row for each alert and severity."""
+    """Returns the reference's table of alerts, which has one row for each alert and severity."""
     lines = ["| Alert | Fires when | For | Severity |", "|---|---|---|---|"]
     for alert in ALERTS:
-        link = f"[`{alert.name}`](#{alert.name.lower()})"
+        link = f"[`{alert.name}`](../runbook.md#{alert.name.lower()})"
         lines.append(f"| {link} | {alert.when} | {alert.after} min | {alert.severity} |")
     return "".join(f"{line}\n" for line in lines)

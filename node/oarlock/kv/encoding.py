@@ -6,6 +6,8 @@
     kv         "head", "swept"         ->  see metadata.py and compaction.py
     lease...   see leases.py
 
+The first two trees take half the space of a tree of latest values beside a history log.
+
 From cluster version 5 on, `machine/records.py` adds a checksum to each record, and splits large records into pages.
 Each new record in `keys` then also ends with a change record, which has the time and the caller of that version (see
 `machine/change_records.py`). The change record has no flag, because the size of the record shows whether it is present.

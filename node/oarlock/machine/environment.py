@@ -11,7 +11,7 @@ Invariants:
   pages of a checkpoint (safety rule 46, checkpoints).
 
 `writemap` is disabled so that a full disk makes `commit` fail instead of causing a SIGBUS. LMDB's 1.0 engine
-(`lib_version=1`) is used because it allows keys of up to 1,978 bytes (safety rule 23, key size).
+(`lib_version=1`) is used because it allows keys of up to 1,978 bytes instead of 511 (safety rule 23, key size).
 
 LMDB's memory map reserves 1 TiB of address space (not disk space), or as much as the host allows. The cluster rejects
 puts before the map is full, so that every committed entry fits (safety rule 5, disk failures and full disks).

@@ -5,7 +5,8 @@ Invariants:
   the offset. As a result, neither client data nor a misplaced disk block can be mistaken for a frame (safety rule 2,
   torn tail or corruption).
 * Every frame carries the complete hard state and the watermark. The watermark is the position up to which the log was
-  durable when the frame was written (safety rule 1, durability watermark).
+  durable when the frame was written (safety rule 1, durability watermark). Unlike a log index, a position also
+  covers frames that record only a vote.
 * Any change to the layout requires a new FORMAT_VERSION (safety rule 34, mixed versions).
 
     header (96 bytes)                                         payload            padding

@@ -1,7 +1,7 @@
 """Updates every Pod to the current template while keeping a quorum of members participating.
 
 `states.py` derives the state of the update, and `handlers.py` has one handler for each state. The transitions are in
-"States of an update" in docs/concepts/design.md. The handlers take their steps from these modules:
+README.md. The handlers take their steps from these modules:
 
 * `records.py` writes the last good template, the operation and the earlier faults to the status.
 * `repair.py` recreates the Pods whose members cannot vote, or cannot elect a leader. It needs no quorum, so a
