@@ -51,12 +51,13 @@ class Figure(NamedTuple):
 
 
 def _rows() -> Iterator[Row]:
+    # The puts leave each cluster with a history of a different length. A watch reads that history, so it runs first.
+    yield from (Row(call, style, 1) for call in ("list", "watch") for style in ("tasks", "threads"))
     for call in ("get", "put"):
         yield from (Row(call, "tasks", tasks) for tasks in (1, 16, 64, 1000))
         yield Row(call, "paced", 16)
         yield from (Row(call, "threads", threads) for threads in (1, 16))
         yield from (Row(call, "tasks", tasks, value_bytes=10 << 10) for tasks in (1, 64))
-    yield from (Row(call, style, 1) for call in ("list", "watch") for style in ("tasks", "threads"))
     yield Row("transaction", "tasks", 128)
     yield from (Row(call, "tasks", tasks, is_secure=True) for call in ("get", "put") for tasks in (1, 64))
 
