@@ -10,7 +10,7 @@ from tests.support import manual
 MARKERS = (page.COMPARISON, "kubernetes-load", "bench", "loads", "noisy-clients", "machines", "large-store")
 
 
-@pytest.mark.parametrize("marker", [*MARKERS, "reactions", "archive-log", "archive-large"])
+@pytest.mark.parametrize("marker", [*MARKERS, page.PYTHON_CLIENT, "reactions", "archive-log", "archive-large"])
 def test_benchmark_has_a_place_for_its_tables(marker: str) -> None:
     assert "|---|" in page.read_table(marker)
 
@@ -28,6 +28,13 @@ def test_headline_figures_of_the_readme_are_the_published_results() -> None:
     for workload, ours, theirs, _ in headlines:
         rows = [row for row in published if row.startswith(f"| {workload} | {ours} ") and f"| {theirs} " in row]
         assert rows, f"README.md has old figures for {workload!r}; copy them from the generated tables"
+
+
+def test_python_headline_of_the_readme_is_the_published_result() -> None:
+    (row,) = (line for line in page.read_table(page.PYTHON_CLIENT).splitlines() if "| Gets, 64 tasks |" in line)
+    ours, _, _, theirs = (cell.partition("/s")[0] for cell in row.split(" | ")[1:5])
+    readme = " ".join((manual.DOCS.parent / "README.md").read_text().split())
+    assert f"makes {ours} gets per second, whereas aetcd makes {theirs} on etcd." in readme
 
 
 def test_partial_failure_in_the_readme_is_the_published_result() -> None:
