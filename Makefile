@@ -15,13 +15,13 @@ help: ## List the targets
 
 # .venv is installed in two steps: the runtime dependencies, which are enough for `make demo`, and then the test tools.
 PIP := $(BIN)/python -m pip --quiet --disable-pip-version-check install
-OLD := Oarlock requires Python 3.11 or newer. To use a different interpreter, run: make PYTHON=python3.13 ...
+OLD := Oarlock requires Python 3.15 or newer. To use a different interpreter, run: make PYTHON=python3.15 ...
 
-venv: .venv/ready ## Install all dependencies from the lock files into .venv (requires Python 3.11 or newer with venv)
+venv: .venv/ready ## Install all dependencies from the lock files into .venv (requires Python 3.15 or newer with venv)
 
 # An existing environment keeps its interpreter, because creating it again with a different Python would mix the two.
 .venv/member: requirements/node.txt requirements/build.txt pyproject.toml
-	@$(PYTHON) -c 'import sys; sys.exit("$(OLD)" if sys.version_info < (3, 11) else 0)'
+	@$(PYTHON) -c 'import sys; sys.exit("$(OLD)" if sys.version_info < (3, 15) else 0)'
 	@echo "Installing the runtime dependencies into .venv (105 MB, about a minute)"
 	@$(BIN)/python -c "import pip" 2>/dev/null || $(PYTHON) -m venv --clear .venv
 	@$(PIP) --require-hashes -r requirements/node.txt -r requirements/build.txt
@@ -37,7 +37,7 @@ venv: .venv/ready ## Install all dependencies from the lock files into .venv (re
 lock: ## Upgrade the dependencies and rewrite the lock files (requires uv)
 	for extra in "node.txt" "operator.txt --extra operator" "dev.txt --extra dev requirements/build.in" build.txt audit.txt; do \
 	  set -- $$extra; out=$$1; shift; from=requirements/$${out%.txt}.in; [ -e $$from ] || from=pyproject.toml; \
-	  UV_CUSTOM_COMPILE_COMMAND="make lock" uv pip compile -q $$from $$* --universal --python-version 3.11 \
+	  UV_CUSTOM_COMPILE_COMMAND="make lock" uv pip compile -q $$from $$* --universal --python-version 3.15 \
 	    --generate-hashes --no-annotate --upgrade -o requirements/$$out || exit 1; done
 
 LOCKS := requirements/*.txt
