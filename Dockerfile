@@ -3,8 +3,8 @@
 # Both run as an unprivileged user on a read-only root file system, and write only to the data directory and /tmp.
 # Every package is pinned by hash in requirements/. The packages are byte-compiled during the build, because the file
 # system is read-only at run time. LOGNAME is set because the user ID, which the platform may assign, has no entry in
-# /etc/passwd. BASE can be any Debian image with Python >= 3.11, venv and pip.
-ARG BASE=python:3.13-slim
+# /etc/passwd. BASE can be any Debian image with Python >= 3.15, venv and pip.
+ARG BASE=python:3.15-slim
 
 FROM ${BASE} AS packages
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1 PIP_ROOT_USER_ACTION=ignore

@@ -5,8 +5,6 @@
 It requires wrk and Go. `make bench` runs this benchmark and all the others.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import shutil

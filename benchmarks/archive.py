@@ -6,8 +6,6 @@
 The archive is in a real S3 server on this host, and is encrypted.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

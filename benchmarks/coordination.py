@@ -6,8 +6,6 @@ Each result is printed with its target. The exit status is 1 after an error or a
 expired early, but not if a target for speed or memory is missed.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import datetime
@@ -34,7 +32,6 @@ from benchmarks.harness.rounds import MIN_ROUNDS
 from benchmarks.report.page import caption, replace_table
 from benchmarks.report.table import markdown
 from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
-from tools.ci import tiers
 
 from oarlock.cli.dev.ca import DevCa
 
@@ -309,9 +306,7 @@ async def tls(running: ProcessCluster) -> AsyncIterator[Row]:
     with tempfile.TemporaryDirectory(dir=DATA) as root:
         files = DevCa(pathlib.Path(root), datetime.datetime.now(datetime.UTC)).issue("all", ["127.0.0.1"])
         options = ["--tls-cert", str(files.certificate), "--tls-key", str(files.key), "--tls-ca", str(files.authority)]
-        async with cluster(
-            pathlib.Path(root), *NAMES[:3], options=options, python=plain.python, ca_file=files.authority
-        ) as other:
+        async with cluster(pathlib.Path(root), *NAMES[:3], options=options, ca_file=files.authority) as other:
             url = other.members[await other.leader()].client_url
             await puts_per_second(url)
             # With one-second loads, the TLS handshakes would dominate the result.
@@ -334,21 +329,19 @@ LOADS = {
 
 
 @asynccontextmanager
-async def members(python: list[str]) -> AsyncIterator[ProcessCluster]:
+async def members() -> AsyncIterator[ProcessCluster]:
     DATA.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=DATA) as root:
-        async with cluster(
-            pathlib.Path(root), *NAMES[:3], options=("--max-connections", "12000"), python=python
-        ) as running:
+        async with cluster(pathlib.Path(root), *NAMES[:3], options=("--max-connections", "12000")) as running:
             while (await running.status(await running.leader()))["cluster_version"] < 2:  # noqa: ASYNC110
                 await asyncio.sleep(0.1)
             yield running
 
 
-async def measure(names: Iterable[str], python: list[str]) -> list[Row]:
+async def measure(names: Iterable[str]) -> list[Row]:
     rows: list[Row] = []
     for name in names:
-        async with members(python) as running:
+        async with members() as running:
             async for row in LOADS[name](running):
                 rows.append(row)
                 target = f"(target: {row.bound}){'' if row.holds else '  MISSED'}"
@@ -376,7 +369,7 @@ def main() -> int:
         parser.error("--write replaces the whole table, so it cannot be combined with NAME")
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    rows = asyncio.run(measure(arguments.names or LOADS, tiers.python_313()))
+    rows = asyncio.run(measure(arguments.names or LOADS))
     if arguments.write:
         replace_table("loads", f"{caption()}\n\n{table(rows)}")
     return exit_status(rows)

@@ -1,7 +1,5 @@
 """Measures puts and linearizable reads through Oarlock's HTTP API, with three members and with five."""
 
-from __future__ import annotations
-
 import statistics
 
 from benchmarks.harness.clusters import Oarlock, running

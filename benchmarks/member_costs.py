@@ -6,8 +6,6 @@ It requires Go, valgrind and gcc. It runs three rounds, which take about ten min
 The exit status does not depend on the targets, which apply to the default baseline.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

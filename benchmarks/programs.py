@@ -3,8 +3,6 @@
 python -m benchmarks.programs    builds it, unless a build of the same sources is cached
 """
 
-from __future__ import annotations
-
 import pathlib
 import subprocess
 from dataclasses import dataclass

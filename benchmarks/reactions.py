@@ -5,8 +5,6 @@
 The main comparison has the same reactions through etcd's API. A missed target is not a failure.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

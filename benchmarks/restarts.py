@@ -1,7 +1,5 @@
 """Compares the memory and the restart time of a small store with those of etcd. `large_store` covers large stores."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import time

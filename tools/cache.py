@@ -1,7 +1,5 @@
 """The directories in which the tools cache their builds and downloads. Standard library only."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -6,8 +6,6 @@
 Every check runs, even if an earlier one has failed. No check changes a source file.
 """
 
-from __future__ import annotations
-
 import os
 import pathlib
 import subprocess

@@ -3,8 +3,6 @@
 The site is built from a copy of docs/ without the pages for contributors. Its navigation comes from docs/README.md.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

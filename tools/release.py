@@ -4,8 +4,6 @@
 * Nothing is pushed unless the tag names this version and this commit, and every image has been built and started.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import json

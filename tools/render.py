@@ -11,8 +11,6 @@ manifests/install.yaml is a Namespace followed by the operator's chart, which He
 omits the dashboard, which has its own manifest, and the hooks of `helm test`, which `kubectl apply` would run.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable

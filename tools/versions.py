@@ -1,7 +1,5 @@
 """The version of this checkout, for tools that cannot import Oarlock. Standard library only."""
 
-from __future__ import annotations
-
 import runpy
 from pathlib import Path
 

@@ -10,8 +10,6 @@ still run. The page is updated after each row. If --write is combined with selec
 results of the last run with --write. The exit status is 1 if a row fails, but not if it misses a target.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

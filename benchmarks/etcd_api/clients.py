@@ -1,7 +1,5 @@
 """Builds and runs the client programs, and parses their output. A failed request raises LoadFailed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

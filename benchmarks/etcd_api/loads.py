@@ -1,7 +1,5 @@
 """Prepares the loads for one cluster. No function here knows whether the cluster runs Oarlock or etcd."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """Formats the tables of results for the page, and the table of targets for the terminal."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

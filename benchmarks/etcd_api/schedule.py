@@ -1,7 +1,5 @@
 """Runs one workload on new clusters of all servers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib
@@ -115,7 +113,7 @@ def _cpu_time(system: System, leader: str, profile: Profile | None) -> CpuTime:
     )
 
 
-async def _enter_all(
+async def _enter_all[T](
     stack: contextlib.AsyncExitStack, contexts: Mapping[str, contextlib.AbstractAsyncContextManager[T]]
 ) -> dict[str, T]:
     async with asyncio.TaskGroup() as group:

@@ -1,7 +1,5 @@
 """Defines the rows of the comparison, in the order in which they run."""
 
-from __future__ import annotations
-
 import signal
 from dataclasses import dataclass
 from enum import Enum, auto

@@ -3,8 +3,6 @@
 python -m benchmarks.harness.baseline_packages
 """
 
-from __future__ import annotations
-
 import hashlib
 import pathlib
 import re

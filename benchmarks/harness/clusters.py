@@ -4,15 +4,13 @@ Both systems use the same timeouts, and write their logs to the same disk with f
 started here is killed by its PID when the `running` block exits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
-import functools
 import pathlib
 import shutil
 import ssl
 import subprocess
+import sys
 import tempfile
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
@@ -67,12 +65,6 @@ class System(Protocol):
 ClusterFactory = Callable[[pathlib.Path, int], System]
 
 
-@functools.cache
-def python() -> tuple[str, ...]:
-    """Returns the command that runs the members' Python. Finding it starts a process and may wait for a build."""
-    return tuple(tiers.python_313())
-
-
 class Oarlock:
     dialect = OarlockDialect()
     options: tuple[str, ...] = ()  # further options of `oarlock serve`
@@ -81,7 +73,7 @@ class Oarlock:
     def __init__(self, root: pathlib.Path, members: int) -> None:
         self.names = NAMES[:members]
         options = ("--heartbeat-ms", str(HEARTBEAT_MS), "--election-timeout-ms", str(ELECTION_MS), *self.options)
-        self.cluster = ProcessCluster(root, options, python())
+        self.cluster = ProcessCluster(root, options)
 
     def use_network(self, network: Network) -> None:
         plaintext, (certificate, key, ca) = self.cluster, network.member
@@ -198,7 +190,7 @@ class Etcd:
 
 def compile_sources() -> None:
     """Compiles the sources to bytecode, as the image does, so that a member does not compile them at every start."""
-    subprocess.run([*python(), "-m", "compileall", "-q", str(tiers.ROOT / "node")], check=True)
+    subprocess.run([sys.executable, "-m", "compileall", "-q", str(tiers.ROOT / "node")], check=True)
 
 
 @contextlib.asynccontextmanager

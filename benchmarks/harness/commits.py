@@ -1,13 +1,12 @@
 """Runs Oarlock from another commit of this repository, with the interpreter and the dependencies of this checkout."""
 
-from __future__ import annotations
-
 import argparse
 import functools
 import pathlib
 import subprocess
+import sys
 
-from benchmarks.harness.clusters import DATA, python
+from benchmarks.harness.clusters import DATA
 from tests.support import releases
 from tools.cache import made_once
 
@@ -27,13 +26,11 @@ def sources_at(commit: str) -> pathlib.Path:
     with made_once(sources) as partial:
         if partial:
             releases.extract(commit, partial)
-            subprocess.run([*python(), "-m", "compileall", "-q", partial / "node"], check=True)
+            subprocess.run([sys.executable, "-m", "compileall", "-q", partial / "node"], check=True)
     return sources
 
 
 @functools.cache
 def python_at(commit: str) -> tuple[str, ...]:
     """Returns the command that runs the members' Python on the compiled sources of `commit`."""
-    sources = sources_at(commit)
-    *environment, interpreter = python()  # The command ends with `env VARIABLE... INTERPRETER`.
-    return (*environment, f"PYTHONPATH={sources}/node", interpreter)
+    return ("env", f"PYTHONPATH={sources_at(commit)}/node", sys.executable)

@@ -1,7 +1,5 @@
 """Opens thousands of raw connections to members. An HTTP client library would use more CPU than the members do."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable, Iterable

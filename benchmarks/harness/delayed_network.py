@@ -5,8 +5,6 @@ applies to handshakes, acknowledgments and resets. The kernel removes the namesp
 `DelayedHost` uses the same relay for single links between the hosts of tests/chaos/namespaces.py.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import fcntl

@@ -4,8 +4,6 @@ The limit is below the file system, in the file that backs a loop device. It the
 also to page faults, the journal and the kernel's write-back, which the limits of a cgroup v1 exempt.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import mmap

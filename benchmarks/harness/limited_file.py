@@ -10,8 +10,6 @@ either direction. The time "inf" blocks all I/O until the next line. The end of 
 so a killed benchmark never leaves a hung disk behind.
 """
 
-from __future__ import annotations
-
 import errno
 import io
 import math

@@ -3,8 +3,6 @@
 A measurement raises LoadFailed if even one of its requests is rejected or fails.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

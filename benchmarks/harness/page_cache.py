@@ -1,7 +1,5 @@
 """Keeps the members' database files in memory, because some virtual machines evict pages that are idle for a minute."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import mmap

@@ -1,7 +1,5 @@
 """Fills a store with keys and warms up an Oarlock cluster before a measurement."""
 
-from __future__ import annotations
-
 import asyncio
 
 from benchmarks.harness import load_generators

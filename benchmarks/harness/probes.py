@@ -1,7 +1,5 @@
 """Observes a running cluster from outside: when it accepts writes, and how much memory and disk space it uses."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pathlib

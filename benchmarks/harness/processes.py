@@ -1,7 +1,5 @@
 """Reads the CPU time of other processes, and controls their priority and lifetime. It requires Linux."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

@@ -9,8 +9,6 @@ because only loopback addresses are reachable inside the block.
 In the distant variant, a round trip between members takes 20 ms, and clients have no delay.
 """
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import os

@@ -4,8 +4,6 @@ A load steps through its keys with a prime stride, so that consecutive requests 
 starts at a different key, because short loads would otherwise all write the same few keys.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterable

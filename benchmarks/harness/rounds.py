@@ -5,8 +5,6 @@ computed within each round (`report.table.paired`). The order of the loads is re
 load waits until the deferred work of the previous load is done.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pathlib
@@ -37,7 +35,7 @@ def on_leader(system: System, case: Case) -> Load:
     return load
 
 
-async def run_rounds(title: str, compared: Mapping[K, Load], scale: Scale) -> dict[K, list[Figure]]:
+async def run_rounds[K: Hashable](title: str, compared: Mapping[K, Load], scale: Scale) -> dict[K, list[Figure]]:
     """Runs the rounds, and returns one figure per round for each load."""
     results: dict[K, list[Figure]] = {name: [] for name in compared}
     for number in range(scale.turns):
@@ -49,7 +47,7 @@ async def run_rounds(title: str, compared: Mapping[K, Load], scale: Scale) -> di
     return results
 
 
-def round_order(names: Iterable[K], number: int) -> list[K]:
+def round_order[K: Hashable](names: Iterable[K], number: int) -> list[K]:
     """Returns the order of the loads in the round with this number."""
     return list(names)[:: -1 if number % 2 else 1]
 

@@ -1,7 +1,5 @@
 """Defines the sizes and durations of a benchmark."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -6,8 +6,6 @@ The counts include the client protocol, Raft, the log and the store of a single 
 kernel, replication and cache misses.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from pathlib import Path

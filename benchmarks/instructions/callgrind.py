@@ -3,8 +3,6 @@
 Instrumented code is about fifty times slower than native code, so the child instruments only its measured rounds.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -3,8 +3,6 @@
 The member's clocks are virtual and it has no threads, so the same requests always cause the same work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import tempfile

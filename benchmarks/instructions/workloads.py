@@ -4,8 +4,6 @@ Clients work in rounds: each sends one request, and the member then runs until a
 the member's part of a round is counted.
 """
 
-from __future__ import annotations
-
 import ctypes
 import itertools
 import random

@@ -8,8 +8,6 @@ In each round, each system runs for about six minutes on a new cluster. The resu
 The exit status is 1 if a system could not be measured, but not if Oarlock misses its target.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -1,7 +1,5 @@
 """Drives the load generator (kube_steps.go in benchmarks/etcd_api/go) through the steps of one run."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

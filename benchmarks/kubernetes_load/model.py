@@ -3,8 +3,6 @@
 benchmarks/README.md gives the sources of the rates. The sizes come from recording.json.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import pathlib

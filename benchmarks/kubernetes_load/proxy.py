@@ -3,8 +3,6 @@
 A shape is the text of a request without the parts that vary: object names, values, revisions and lease IDs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Callable, Iterator

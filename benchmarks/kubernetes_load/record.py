@@ -5,8 +5,6 @@
 The recording has the requests for Pods, nodes, node leases, events and compaction. Other resources are only counted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import pathlib

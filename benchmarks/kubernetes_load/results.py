@@ -1,7 +1,5 @@
 """Defines the saved results, and turns them into a table and an estimate for a larger host."""
 
-from __future__ import annotations
-
 import statistics
 
 import msgspec

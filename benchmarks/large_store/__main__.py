@@ -10,8 +10,6 @@ keeps the published tables for which this host has no results. If a measurement 
 status is 1. A missed target is not a failure.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

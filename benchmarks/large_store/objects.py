@@ -1,7 +1,5 @@
 """Runs the workloads of benchmarks/etcd_api/go/objects.go. A failed request raises LoadFailed."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 

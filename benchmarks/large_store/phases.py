@@ -1,7 +1,5 @@
 """Takes one member through the life of a large store, and records the figures of each phase."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib

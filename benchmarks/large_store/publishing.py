@@ -4,8 +4,6 @@ The published text is a sequence of groups. Each group has a caption with its da
 were measured there, each under a bold title. A table never moves to a different group.
 """
 
-from __future__ import annotations
-
 import re
 
 from benchmarks.large_store.results import CALIBRATION

@@ -1,7 +1,5 @@
 """Derives the rows of the large-store benchmark from the figures of its phases, and compares them with the targets."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -117,7 +115,7 @@ MEASURES = (
 def _if_measured(function: Callable[..., float] | None, argument: object) -> float | None:
     try:
         return function(argument) if function else None
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 

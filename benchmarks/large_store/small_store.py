@@ -1,7 +1,5 @@
 """Compares the puts of a small store with those of release 0.3.0, which never syncs its state file."""
 
-from __future__ import annotations
-
 import pathlib
 from collections.abc import AsyncIterator
 

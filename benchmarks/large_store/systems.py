@@ -1,12 +1,11 @@
 """Configures the systems that the large-store benchmark compares."""
 
-from __future__ import annotations
-
 import functools
 import pathlib
+import sys
 
 from benchmarks import programs
-from benchmarks.harness.clusters import ClusterFactory, Etcd, Oarlock, compile_sources, python
+from benchmarks.harness.clusters import ClusterFactory, Etcd, Oarlock, compile_sources
 from benchmarks.harness.commits import python_at
 from tests.support import releases
 
@@ -45,8 +44,7 @@ def _oarlock(command: list[str], *options: str) -> ClusterFactory:
 
 
 def _python(name: str, *variables: str) -> list[str]:
-    *environment, interpreter = python()  # The command ends with `env VARIABLE... INTERPRETER`.
     if name == CHECKOUT:
         compile_sources()
-        return [*environment, *variables, interpreter]
+        return ["env", *variables, sys.executable]
     return list(python_at(releases.V0_3_0))

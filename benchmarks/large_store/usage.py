@@ -1,7 +1,5 @@
 """Measures the resources that a server uses, from outside its process."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

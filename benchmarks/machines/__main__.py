@@ -6,8 +6,6 @@ Each result is printed with its target. A missed target is not a failure. If a p
 but the page is not updated and the exit status is 1.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import dataclasses

@@ -5,14 +5,13 @@ Each of `CONFIGURATIONS` is therefore tried first, and the fastest is the baseli
 idle cluster, so PySyncObj runs only during its own loads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
 import json
 import pathlib
 import subprocess
+import sys
 import tempfile
 from collections.abc import AsyncIterator, Mapping
 
@@ -108,7 +107,7 @@ async def processes(module: str, *arguments: str) -> AsyncIterator[Load]:
     with tempfile.TemporaryDirectory(dir=DATA) as root:
         try:
             for port in ports:
-                command = [*_python(), "-m", f"benchmarks.machines.{module}", str(pathlib.Path(root, str(port)))]
+                command = [sys.executable, "-m", f"benchmarks.machines.{module}", str(pathlib.Path(root, str(port)))]
                 command += [str(port), ",".join(map(str, ports)), *arguments]
                 pipe = subprocess.PIPE
                 started.append(await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, cwd=tiers.ROOT))
@@ -121,6 +120,3 @@ async def processes(module: str, *arguments: str) -> AsyncIterator[Load]:
                     process.kill()
             for process in started:
                 await process.wait()
-
-
-_python = functools.cache(tiers.python_313)  # Finding the interpreter starts a process.

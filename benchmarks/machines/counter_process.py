@@ -4,8 +4,6 @@ The arguments are the data directory, the process's port and all ports. A proces
 For each input line `SECONDS OUTSTANDING`, the leader runs a load and prints its figure, and a follower prints `null`.
 """
 
-from __future__ import annotations
-
 import json
 import pathlib
 import statistics

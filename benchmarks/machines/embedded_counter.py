@@ -3,8 +3,6 @@
 With the additional argument `leader` or `follower`, one member of that role measures its `Committed` events instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sys

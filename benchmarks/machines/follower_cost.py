@@ -3,8 +3,6 @@
 Both commands are sent one at a time and at the same rate, so the followers receive equal entries at equal intervals.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time

@@ -3,8 +3,6 @@
 The queries are distinct, so they cannot share an evaluation. All of them are open on the leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

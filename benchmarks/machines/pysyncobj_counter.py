@@ -1,7 +1,5 @@
 """Runs one process of a PySyncObj counter. The last two arguments are the package's directory and options in JSON."""
 
-from __future__ import annotations
-
 import functools
 import json
 import logging

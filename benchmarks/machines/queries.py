@@ -1,7 +1,5 @@
 """Measures how CPU-bound queries slow down the commands and the small queries of the same member."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 from functools import partial

@@ -1,12 +1,11 @@
 """Runs a cluster with a class from benchmarks/harness/sample_machine.py, and sends commands to it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
 import json
 import pathlib
+import sys
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
@@ -17,7 +16,6 @@ from benchmarks.harness.clusters import DATA, NAMES
 from benchmarks.harness.load_generators import Load, LoadFailed
 from benchmarks.harness.request_formats import VALUE, Case
 from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
-from tools.ci import tiers
 
 from oarlock.cluster.versions import EXECUTES_SINCE
 
@@ -46,9 +44,7 @@ async def sample_cluster(class_name: str) -> AsyncIterator[ProcessCluster]:
     """Runs three members, and waits until the leader executes the commands."""
     DATA.mkdir(parents=True, exist_ok=True)
     options = ("--machine", f"{SAMPLE}:{class_name}", "--max-connections", "2000")
-    python = tiers.in_313(
-        "env", "OARLOCK_QUERY_TIMEOUT=60", f"PYTHONPATH={tiers.ROOT}/node", tiers.venv313() / "bin/python"
-    )
+    python = ["env", "OARLOCK_QUERY_TIMEOUT=60", sys.executable]
     with tempfile.TemporaryDirectory(dir=DATA) as root:
         async with cluster(pathlib.Path(root), *NAMES[:3], options=options, python=python) as running:
             async with asyncio.timeout(60):

@@ -1,7 +1,5 @@
 """Compares the command throughput of a custom state machine, with a small and a large table, with key-value puts."""
 
-from __future__ import annotations
-
 from benchmarks.harness.clusters import Oarlock, running
 from benchmarks.harness.load_generators import rates
 from benchmarks.harness.prefill import warm

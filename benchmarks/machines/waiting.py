@@ -1,7 +1,5 @@
 """Measures the time from sending a new job to the leader until a waiting worker has received it."""
 
-from __future__ import annotations
-
 import asyncio
 import statistics
 import time

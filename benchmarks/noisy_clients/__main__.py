@@ -9,8 +9,6 @@ against this checkout and the baseline, and is not published. Each run replaces 
 1 if a run could not be measured or this checkout loses a member or a lease, but not if it misses a target.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

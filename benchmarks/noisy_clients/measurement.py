@@ -1,7 +1,5 @@
 """Runs the clients of one scenario against a cluster, and observes its members."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib

@@ -1,7 +1,5 @@
 """Defines the saved results, compares them with the targets, and formats them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 

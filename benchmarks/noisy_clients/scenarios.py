@@ -1,7 +1,5 @@
 """Defines the noisy clients. Their workloads are in benchmarks/etcd_api/go/noisy.go."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 

@@ -4,17 +4,16 @@ Each Oarlock member has 1 GiB, also in a baseline, because the limit determines 
 release 0.3.0 have no such budget, so their members share a limit that only protects the host.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os
 import pathlib
 import shutil
+import sys
 from collections.abc import AsyncIterator, Mapping
 
 from benchmarks import programs
-from benchmarks.harness.clusters import NAMES, Etcd, Oarlock, System, compile_sources, python, running
+from benchmarks.harness.clusters import NAMES, Etcd, Oarlock, System, compile_sources, running
 from benchmarks.harness.commits import python_at
 from benchmarks.large_store.systems import CHECKOUT, ETCD, LOOP_TIMER, TITLES
 from tests.chaos.cgroups import MemoryLimit, memory_limit
@@ -83,5 +82,5 @@ async def limited_cluster(name: str, logs: pathlib.Path) -> AsyncIterator[System
 def _python(name: str) -> tuple[str, ...]:
     if name == CHECKOUT:
         compile_sources()
-        return python()
+        return (sys.executable,)
     return python_at(name)

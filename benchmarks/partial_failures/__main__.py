@@ -8,8 +8,6 @@ Each run replaces its own saved result. The exit status is 1 if a run could not 
 effect, if the control was disturbed, or if a member of this checkout exited. Failed calls during a fault are results.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

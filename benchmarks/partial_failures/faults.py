@@ -4,8 +4,6 @@ Every fault is below the system calls, so it is the same for both systems. Netwo
 members, so the client always reaches every member.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import pathlib

@@ -3,8 +3,6 @@
 A lasting fault ends only after the client's last call, so no call succeeds only because the run has ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib

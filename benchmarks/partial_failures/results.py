@@ -1,7 +1,5 @@
 """Computes the figures of a run from the client's observations, and formats the saved results."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Defines the scenarios, each of which applies one fault to the leader, to a follower or to all members."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

@@ -1,17 +1,16 @@
 """Runs three members with default settings. Each has its own network namespace, emulated disk and CPU cgroup."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import pathlib
 import shutil
+import sys
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from benchmarks import programs
 from benchmarks.harness import limited_disk, production
-from benchmarks.harness.clusters import NAMES, Etcd, Oarlock, System, compile_sources, python, running
+from benchmarks.harness.clusters import NAMES, Etcd, Oarlock, System, compile_sources, running
 from benchmarks.harness.commits import python_at
 from benchmarks.harness.processes import EXIT_WITH_PARENT
 from benchmarks.large_store.systems import CHECKOUT, ETCD, TITLES
@@ -81,7 +80,7 @@ def factory_of(name: str) -> Factory:
         return functools.partial(SeparatedEtcd, programs.Program(TITLES[ETCD], programs.build()))
     if name == CHECKOUT:
         compile_sources()
-    return functools.partial(SeparatedOarlock, python() if name == CHECKOUT else python_at(name))
+    return functools.partial(SeparatedOarlock, (sys.executable,) if name == CHECKOUT else python_at(name))
 
 
 @contextlib.asynccontextmanager

@@ -5,8 +5,6 @@
 aetcd runs the rows with tasks, and etcd-sdk-python those with threads. Each runs against both Oarlock and etcd.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import functools

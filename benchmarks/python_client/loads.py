@@ -5,8 +5,6 @@
 JOB is a `Job` as JSON. The program prints an empty line when the measurement begins, and its result as JSON.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

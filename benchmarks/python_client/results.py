@@ -1,7 +1,5 @@
 """Defines the rows of the comparison of Python clients, and formats their results."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Runs a cluster of Oarlock or of etcd with the keys that the loads read. Both are filled through etcd's JSON API."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import datetime

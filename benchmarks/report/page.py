@@ -1,12 +1,9 @@
 """Publishes the results: the main comparisons in docs/concepts/performance.md, and the rest in benchmarks/README.md."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import platform
 import statistics
-import subprocess
 import tempfile
 import time
 from collections.abc import Collection, Iterable
@@ -24,8 +21,6 @@ MEASURED = "Measured on"  # Every caption starts with these words.
 def describe_environment(baselines: Iterable[str]) -> str:
     """Describes the date, this host and the software under test in Markdown, for the main comparison."""
     p50, p99 = sync_milliseconds()
-    python = [*tiers.python_313(), "--version"]
-    version = subprocess.run(python, capture_output=True, text=True, check=True).stdout.strip()
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / (1 << 30)
     return "\n".join(
         [
@@ -33,7 +28,7 @@ def describe_environment(baselines: Iterable[str]) -> str:
             "",
             f"* Host: {_cores()}, {memory:.0f} GiB of memory, Linux {platform.release()}.",
             f"* Disk: a write of 20 KiB with `fdatasync` takes {p50:.2f} ms (p50) and {p99:.2f} ms (p99).",
-            f"* Software: {version} (as in the container image), {' and '.join(baselines)}.",
+            f"* Software: Python {platform.python_version()}, {' and '.join(baselines)}.",
         ]
     )
 

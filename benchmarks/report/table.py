@@ -4,8 +4,6 @@ A row compares a result with a baseline, and may have a target for their ratio. 
 workload that could not be measured is reported in a remark.
 """
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field

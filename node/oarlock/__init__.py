@@ -3,8 +3,6 @@
 The public names are imported on first use, so `import oarlock` alone does not load the server.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any

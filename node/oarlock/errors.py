@@ -1,16 +1,14 @@
 """Defines the exceptions that callers of Oarlock catch. This module imports no server code."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 from types import MappingProxyType
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 from oarlock.base.delays import delay_seconds
 
-Outcome: TypeAlias = Literal["not_applied", "unknown"]
+type Outcome = Literal["not_applied", "unknown"]
 
 CODE_PATTERN = re.compile(r"[a-z][a-z0-9_]{0,63}")
 

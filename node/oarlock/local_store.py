@@ -5,8 +5,6 @@ Invariants:
 * It listens only on loopback ports that the system chooses, and changes no setting of the process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import tempfile

@@ -16,8 +16,6 @@ Commands run as they do on a real member. Each command is atomic. If a command r
 To test an application that embeds a `Member`, use `isolated`. To test a key-value client, use `LocalStore`.
 """
 
-from __future__ import annotations
-
 import math
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -25,7 +23,7 @@ from contextlib import contextmanager
 from datetime import timedelta
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar
 
 import msgspec
 
@@ -70,7 +68,7 @@ ENDLESS_SECONDS = 3600.0
 
 
 @contextmanager
-def isolated(member: Member[M] | ThreadedMember[M]) -> Iterator[ThreadedMember[M]]:
+def isolated[M: Machine](member: Member[M] | ThreadedMember[M]) -> Iterator[ThreadedMember[M]]:
     """Returns a context manager in which an application's member is a new cluster of one, with an empty state.
 
         with isolated(member) as bank, TestClient(app) as client:
@@ -118,7 +116,7 @@ class _ErrorRecorder(RuntimeState):
         self.error = error
 
 
-class LocalMember(Generic[M]):
+class LocalMember[M: Machine]:
     """Runs a state machine in this process, without a cluster. Use it in a `with` block, or call `close`.
 
     `wall_time` is the Unix time that commands see in `self.context`. Time passes only when you call `advance`, or while
@@ -366,7 +364,7 @@ class LocalMember(Generic[M]):
         return job.commit()[0]
 
 
-class LocalWaiting(Generic[M]):
+class LocalWaiting[M: Machine]:
     """Runs commands on a `LocalMember`. If a command raises `NotYet`, `do` waits and retries it, up to a time limit.
 
     `LocalMember.waiting` returns this object.

@@ -11,8 +11,6 @@ Invariants:
 * The operator performs backups, restores and quorum recoveries. The plugin requests them and waits for the result.
 """
 
-from __future__ import annotations
-
 from oarlock.cli.interrupts import exit_at_once_on_interrupt
 
 

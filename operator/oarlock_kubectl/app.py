@@ -4,8 +4,6 @@ The commands in this module only do I/O: they read, display or change a cluster.
 other modules.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from dataclasses import asdict

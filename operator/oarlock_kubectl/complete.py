@@ -3,8 +3,6 @@
 kubectl runs `kubectl_complete-raft` with the words typed so far, and reads one completion from each line of output.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Implements `kubectl raft backup`, which creates a RaftBackup and waits for its result."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any

@@ -1,7 +1,5 @@
 """Handles kubectl's global flags, such as `--as`. Every command accepts them and passes them on to kubectl."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from contextvars import ContextVar

@@ -9,8 +9,6 @@ Invariants:
   missing permission.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess
@@ -237,7 +235,7 @@ def parse_member_error(result: KubectlResult) -> CommandError | None:
             try:
                 problem = json.loads(line)
                 detail = str(problem["detail"])
-            except (ValueError, KeyError, TypeError):
+            except ValueError, KeyError, TypeError:
                 continue
             code = result.code if result.code in (FAILED, USAGE, UNKNOWN) else UNKNOWN
             return CommandError(detail, code, reason=str(problem.get("code", "failed")), problem=problem)

@@ -1,7 +1,5 @@
 """Implements `kubectl raft backups`, which lists the backups in a store. It needs no RaftBackup or RaftCluster."""
 
-from __future__ import annotations
-
 import json
 import time
 from typing import Annotated, Any

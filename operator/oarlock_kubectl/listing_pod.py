@@ -5,8 +5,6 @@ the same program as the backup Jobs and has the same `app.kubernetes.io/name` la
 the credentials never leave Kubernetes.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Provides the arguments that the `oarlock` command needs inside a member's Pod in order to reach that member."""
 
-from __future__ import annotations
-
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.state.tls_stage import stage_of_template

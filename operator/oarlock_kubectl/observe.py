@@ -4,8 +4,6 @@ It reads the Kubernetes objects first. It then queries one member, which collect
 it directly queries each member that the first member could not reach.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -222,7 +220,7 @@ def parse_statuses(output: Any) -> dict[str, StatusResponse]:
     return {names.member_name(status.node_id): status for status in statuses}
 
 
-def run_concurrently(calls: Sequence[Callable[[], Result]]) -> list[Result]:
+def run_concurrently[Result](calls: Sequence[Callable[[], Result]]) -> list[Result]:
     """Runs the calls concurrently and returns their results in order.
 
     If several calls fail, raises the exception of the earliest call in the list.

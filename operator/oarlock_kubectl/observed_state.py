@@ -4,8 +4,6 @@ If the user may not read a kind of object, those objects are absent and `denied`
 `denied` before they conclude that an object does not exist.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime

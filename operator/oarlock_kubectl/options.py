@@ -1,7 +1,5 @@
 """Defines the arguments and options that the commands share. The options have the same names as in kubectl."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated
 

@@ -8,8 +8,6 @@ These commands leave all recovery decisions, and all requests to the members, to
 interrupted and run again. The command removes the annotation when the recovery is complete.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from typing import Annotated

@@ -1,7 +1,5 @@
 """Formats the state of a cluster as JSON and as a tree, both with the same information. This module is pure."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

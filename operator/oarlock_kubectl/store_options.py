@@ -1,7 +1,5 @@
 """Parses backup locations from the command line, and defines the options that give access to a backup store."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any
 

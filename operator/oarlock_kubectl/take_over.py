@@ -1,7 +1,5 @@
 """Implements `kubectl raft take-over-archive`, which runs `oarlock archive take-over` in the archiver's Pod."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -4,8 +4,6 @@ This module imports nothing from the `operator` extra at the top level, so that 
 instead of a traceback if the extra is not installed.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

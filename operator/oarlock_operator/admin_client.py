@@ -8,8 +8,6 @@ for 30 seconds. It never retries a request. If a member returns an error, the re
 member's message, error code and HTTP status.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections import OrderedDict
@@ -76,7 +74,7 @@ class MemberClient:
         call = f"barrier?timeout_seconds={endpoint.timing.read_seconds}"
         return await self._call("GET", call, endpoint, admin_models.BarrierResponse)
 
-    async def watch_new_entry(self, leader: Endpoint) -> AsyncGenerator[tuple[int, admin_models.StatusResponse], None]:
+    async def watch_new_entry(self, leader: Endpoint) -> AsyncGenerator[tuple[int, admin_models.StatusResponse]]:
         """Appends a log entry, and repeatedly yields its index and the leader's status, until the read timeout.
 
         The entry revokes a token that cannot exist, which changes nothing, and works with every state machine and on
@@ -262,5 +260,5 @@ def _build_tls_context(authorities: str) -> ssl.SSLContext:
     """Returns a TLS context that trusts these CAs. Raises MemberError if they are missing or invalid."""
     try:
         return client_context(pem.certificates(authorities.encode(), "ca.crt"))
-    except (ssl.SSLError, TlsError):
+    except ssl.SSLError, TlsError:
         raise MemberError("the operator has no valid CA certificate to verify the members", "no_authority") from None

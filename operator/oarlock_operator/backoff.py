@@ -1,7 +1,5 @@
 """Computes the delay between reconciles. The delay grows while the reconciles keep having the same outcome."""
 
-from __future__ import annotations
-
 LONGEST_SECONDS = 30.0
 SHORTEST_SECONDS = 1.0  # minimum delay after any repeated outcome
 

@@ -6,8 +6,6 @@ The output must be a structural schema, so it contains no `$ref` and no `title`.
 because client-side `kubectl apply` stores it in an annotation, which is limited to 256 KiB. Only `main` does I/O.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Evaluates label selectors in the same way as Kubernetes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Configures one log format, JSON by default, for the operator, kopf and the client libraries."""
 
-from __future__ import annotations
-
 import logging
 import sys
 

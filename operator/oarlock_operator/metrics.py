@@ -3,8 +3,6 @@
 The number of series is bounded by the number of custom resources.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, TypeVar

@@ -4,8 +4,6 @@ These names are stored in Kubernetes objects, which outlive an operator version.
 after it has been released.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

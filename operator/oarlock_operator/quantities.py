@@ -1,7 +1,5 @@
 """Parses and formats Kubernetes quantities, so that different spellings such as `0.5` and `500m` compare equal."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from kubernetes.utils.quantity import parse_quantity

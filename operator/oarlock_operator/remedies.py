@@ -1,7 +1,5 @@
 """Formats the commands that both the conditions and `kubectl raft doctor` advise."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import NamedTuple

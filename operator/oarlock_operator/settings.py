@@ -1,7 +1,5 @@
 """Defines the operator's settings, which it reads once at startup from `OARLOCK_OPERATOR_*` environment variables."""
 
-from __future__ import annotations
-
 import re
 import secrets
 import socket

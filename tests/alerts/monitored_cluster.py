@@ -4,8 +4,6 @@ Rules of this module: what is asked is what is shipped, only the alerts wait sho
 or that nobody expects, fails the test. So each member has a disk of its own: what else the machine writes is no fault.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib

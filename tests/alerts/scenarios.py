@@ -3,8 +3,6 @@
 The slow ones come first, as several run at a time: some expressions look back ten minutes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Fires the alerts about releases, repairs, page checks and archives with a real member and a real Prometheus."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import sys

@@ -1,7 +1,5 @@
 """One API server for the session, with the custom resource; and the operator's port to it, or to the tests' model."""
 
-from __future__ import annotations
-
 import itertools
 import pathlib
 import subprocess

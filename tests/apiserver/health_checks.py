@@ -1,7 +1,5 @@
 """Runs the real kstatus library and the Argo CD health checks. Run this module to build the program in advance."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Helpers for the tests that run the operator's process against a real API server."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -5,8 +5,6 @@ because their schema does not describe them. Names are of the maximum length, or
 strings.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Mapping

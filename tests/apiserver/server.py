@@ -3,8 +3,6 @@
 Rules of this module: ports are taken while nobody listens; what is started here ends with the test, by process id.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

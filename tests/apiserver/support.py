@@ -1,7 +1,5 @@
 """Manifests and assertions for the tests against a real API server."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import replace

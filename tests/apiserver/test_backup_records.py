@@ -1,7 +1,5 @@
 """Re-created RaftBackups and their Jobs on a real API server: field ownership, admission and the longest names."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """RaftBackups on a real API server: it takes the Jobs, the statuses and the finalizer that the operator writes."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from datetime import UTC, datetime, timedelta

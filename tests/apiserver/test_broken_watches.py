@@ -1,7 +1,5 @@
 """Tests the read cache behind a proxy that breaks watches without an error, as some load balancers do."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import time

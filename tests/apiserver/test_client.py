@@ -1,7 +1,5 @@
 """The operator's client alone, against a real API server: what a model cannot know."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Installs, upgrades and removes the cluster chart with real Helm and a real API server. No operator runs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

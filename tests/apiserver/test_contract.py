@@ -3,8 +3,6 @@
 Each test is run against both: a model that forgives more than Kubernetes does would hide a bug from every scenario.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """With `finalBackup: Required`, Kubernetes' real garbage collector deletes the volumes only after a backup."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta

@@ -4,8 +4,6 @@ This API server runs no Pods. The operator therefore reconciles simulated member
 stored on the real API server.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The end-to-end tests use an existing cluster only if it is named explicitly and has no Oarlock installation."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

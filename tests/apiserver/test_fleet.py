@@ -1,7 +1,5 @@
 """Tests the read cache, two replicas, several namespaces and a released operator against a real API server."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Upgrades the charts of 0.4.0, whose default images were on Docker Hub, with real Helm. No operator runs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

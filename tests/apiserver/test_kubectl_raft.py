@@ -1,7 +1,5 @@
 """`kubectl raft`, and the manual's commands, against a real API server, where they need no members."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 import re

@@ -1,7 +1,5 @@
 """The default requests of a new cluster fit the LimitRange and the ResourceQuota of its namespace."""
 
-from __future__ import annotations
-
 import pathlib
 
 import pytest

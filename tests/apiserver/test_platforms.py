@@ -1,7 +1,5 @@
 """OpenShift's admission rules, dual-stack Services and uninstalling, against the real API server."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """What a user may ask of the members' pods: refused where it is the operator's, checked before anybody is restarted."""
 
-from __future__ import annotations
-
 import pathlib
 import time
 from typing import Any

@@ -1,7 +1,5 @@
 """The current CRDs accept every custom resource and patch in the previous release's manual and manifests."""
 
-from __future__ import annotations
-
 import pytest
 from tests.apiserver.server import ApiServer
 from tests.apiserver.support import assert_accepted

@@ -3,8 +3,6 @@
 The cases are seeded. OARLOCK_RENDER_SEEDS=N runs more of them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import pathlib

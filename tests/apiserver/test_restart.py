@@ -1,7 +1,5 @@
 """The operator's process on a real API server: it restarts when it can no longer watch."""
 
-from __future__ import annotations
-
 import asyncio
 import pathlib
 from typing import Any

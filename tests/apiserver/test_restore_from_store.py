@@ -3,8 +3,6 @@
 There is no Node here. A thread lists a directory for each listing pod, and reports each restore as done.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

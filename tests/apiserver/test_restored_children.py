@@ -1,7 +1,5 @@
 """Child objects that a backup tool created converge, although that tool manages all of their fields."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

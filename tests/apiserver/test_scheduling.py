@@ -1,7 +1,5 @@
 """The real kube-scheduler places the Pods of new clusters on Node objects that are 30% to 60% full."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What the operator writes where others have written too, on a real API server."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

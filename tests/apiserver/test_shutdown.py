@@ -1,7 +1,5 @@
 """What the operator's process leaves behind at SIGTERM: Leases that its successor need not wait for."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from typing import Any

@@ -1,7 +1,5 @@
 """Statuses on a real API server: field managers, preconditions, and the columns of `kubectl get`."""
 
-from __future__ import annotations
-
 import base64
 from datetime import UTC, datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """RaftUsers on a real API server: its schema takes what the operator writes, and its watch wakes the right loop."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from dataclasses import replace

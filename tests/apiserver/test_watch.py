@@ -1,7 +1,5 @@
 """The operator's watches over a real API server: what wakes a loop, and what happens when a watch ends."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

@@ -3,8 +3,6 @@
 Azurite 3.35 is the last release that runs on Debian's Node.js.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import hmac

@@ -1,7 +1,5 @@
 """Damages the state file of a running member."""
 
-from __future__ import annotations
-
 import re
 import secrets
 

@@ -3,8 +3,6 @@
 It requires root, and supports both versions of cgroups.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

@@ -5,8 +5,6 @@
 because no fault on Linux has that effect.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import pathlib

@@ -1,7 +1,5 @@
 """Runs the system commands that set up and inject faults."""
 
-from __future__ import annotations
-
 import subprocess
 
 

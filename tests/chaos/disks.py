@@ -4,8 +4,6 @@ The kernel injects these faults into a real file system, so the member runs unmo
 state. The name of each mount point contains the test's process ID.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

@@ -7,8 +7,6 @@ The name of this file keeps it out of CI. Filling the store takes minutes, so th
 an election, and fails at the end. The members' logs and the figures of each phase are in build/test-logs/large-store.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -6,10 +6,7 @@
   network.
 """
 
-from __future__ import annotations
-
 import contextlib
-import ctypes
 import itertools
 import json
 import os
@@ -21,7 +18,6 @@ from typing import Any, Self
 
 from tests.chaos.commands import run
 
-CLONE_NEWNET = 0x40000000
 TABLE = "chaos"
 BRIDGE_ADDRESS = "10.77.0.1"
 
@@ -126,11 +122,11 @@ class Host:
     def entered(self) -> Iterator[None]:
         """Keeps the calling thread in this namespace until the block exits."""
         with open("/proc/thread-self/ns/net") as original, open(f"/proc/{self.holder.pid}/ns/net") as own:
-            _checked(_libc.setns(own.fileno(), CLONE_NEWNET), "setns")
+            os.setns(own.fileno(), os.CLONE_NEWNET)
             try:
                 yield
             finally:
-                _checked(_libc.setns(original.fileno(), CLONE_NEWNET), "setns")
+                os.setns(original.fileno(), os.CLONE_NEWNET)
 
 
 class Network:
@@ -144,7 +140,7 @@ class Network:
 
     def __enter__(self) -> Self:
         self._outside = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
-        _checked(_libc.unshare(CLONE_NEWNET), "unshare")
+        os.unshare(os.CLONE_NEWNET)
         try:
             run("ip", "link", "set", "lo", "up")
             run("ip", "link", "add", "middle", "type", "bridge")
@@ -161,7 +157,7 @@ class Network:
         for host in self.hosts.values():
             host.holder.kill()
             host.holder.wait()
-        _checked(_libc.setns(self._outside, CLONE_NEWNET), "setns")
+        os.setns(self._outside, os.CLONE_NEWNET)
         os.close(self._outside)
 
     def add(self, name: str) -> Host:
@@ -203,11 +199,3 @@ class Network:
     def lost_packets(self) -> dict[str, int]:
         """Returns the number of lost packets for each receiver that has a cut link."""
         return {receiver: self.lost(receiver) for receiver in sorted(self._cut)}
-
-
-_libc = ctypes.CDLL(None, use_errno=True)  # os.unshare and os.setns are in Python 3.12
-
-
-def _checked(result: int, what: str) -> None:
-    if result:
-        raise OSError(ctypes.get_errno(), what)

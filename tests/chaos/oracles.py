@@ -5,8 +5,6 @@ test_oracles.py shows that each can fail. A test also fails without evidence tha
 would prove nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 

@@ -12,8 +12,6 @@ the trial ends, because the final checks need a response from every member. The 
 even after a failure.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib
@@ -262,7 +260,7 @@ def _print_log_tails(cluster: ChaosCluster) -> None:
 def _state_letter(stat: pathlib.Path) -> str:
     try:
         return stat.read_text().rpartition(")")[2].split()[0]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return ""
 
 

@@ -6,8 +6,6 @@ TUNING is a JSON object that overrides fields of `Tuning`. The test creates the 
 expression per line. The member matches them in order against `OPERATION PATH`, and stops at the last match.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -4,8 +4,6 @@ strace attaches when the block starts, so the test decides when the fault begins
 injection. When the block exits, strace has detached or the member has exited.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib

@@ -1,7 +1,5 @@
 """Runs real members on btrfs, which returns EIO for a block that was changed underneath it, as a bad sector does."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

@@ -1,7 +1,5 @@
 """Sends malformed, oversized and truncated requests to every port of every member, under load."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib
@@ -87,7 +85,7 @@ async def send(url: str, data: bytes) -> None:
                 await reader.read(-1)
         finally:
             writer.close()
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         pass
 
 

@@ -1,7 +1,5 @@
 """Checks that the guarantees hold if the members' clocks differ or jump."""
 
-from __future__ import annotations
-
 import datetime
 import pathlib
 import time

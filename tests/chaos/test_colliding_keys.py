@@ -1,7 +1,5 @@
 """Rule 30: callers that choose the same idempotency keys never hold one lock, while members and holders pause."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random
@@ -55,7 +53,7 @@ class Run:
                 response = await http.request(method, url + path, body, sent)
                 if response.status_code < 500:
                     return response
-            except (Lost, NotSent):
+            except Lost, NotSent:
                 pass
             self.retries += 1
             await asyncio.sleep(0.02)

@@ -4,8 +4,6 @@ The members have the URLs that the operator gives them. Each process runs in a m
 the names of both namespaces to loopback addresses, so the copy can reach the original, as it can on Kubernetes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

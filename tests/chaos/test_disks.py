@@ -1,7 +1,5 @@
 """Runs real members on disks that lose power, fail, hang, slow down and fill up."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib

@@ -1,7 +1,5 @@
 """Changes the membership during partitions. A change needs a majority of both the old and the new voters."""
 
-from __future__ import annotations
-
 import pathlib
 
 import pytest

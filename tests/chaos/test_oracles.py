@@ -1,7 +1,5 @@
 """Checks that every checker of the chaos tests can fail, and that the fault injectors have an effect."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import pathlib

@@ -3,8 +3,6 @@
 Clients always reach every member, so the checked history includes the responses from the minority side.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import pathlib

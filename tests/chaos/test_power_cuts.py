@@ -4,8 +4,6 @@ See safety rules 18 (snapshot installation), 46 (checkpoints), 47 (snapshot poli
 52 (defragmentation). The members retain no snapshots, so they depend on their checkpoints.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Kills, pauses and terminates members under load."""
 
-from __future__ import annotations
-
 import asyncio
 import pathlib
 import signal

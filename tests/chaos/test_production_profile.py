@@ -1,7 +1,5 @@
 """The benchmarks' emulation must impose its delays and leave nothing behind. Durations have only lower limits."""
 
-from __future__ import annotations
-
 import math
 import os
 import pathlib

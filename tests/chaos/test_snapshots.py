@@ -1,7 +1,5 @@
 """Isolates a member until it needs a snapshot, and then interrupts the snapshot's transfer."""
 
-from __future__ import annotations
-
 import asyncio
 import pathlib
 

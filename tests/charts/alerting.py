@@ -4,8 +4,6 @@ Rules of this module: the series are those that members and the operator export,
 them against the real ones); a scenario changes some of them, from `BEGIN` on; every alert is watched in each scenario.
 """
 
-from __future__ import annotations
-
 import json
 import pathlib
 import re

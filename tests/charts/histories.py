@@ -4,8 +4,6 @@ The database has no staleness markers, so a stopped process remains visible for 
 a query, and it occurs in practice when Prometheus restarts.
 """
 
-from __future__ import annotations
-
 import pathlib
 import subprocess
 from collections.abc import Iterable, Iterator, Mapping

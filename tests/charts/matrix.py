@@ -1,7 +1,5 @@
 """Value sets that both charts must render well: nothing, everything, and as little as may be."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

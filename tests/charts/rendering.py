@@ -1,7 +1,5 @@
 """Both charts by real Helm, as objects."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from functools import cache

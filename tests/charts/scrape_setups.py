@@ -5,8 +5,6 @@ in for the Pods, whose templates are the real ones. The Prometheus Operator does
 charts' monitors into jobs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,8 +1,6 @@
 """The alerts, by Prometheus itself: each fires after its time and not before, nothing that is meant to happen fires
 one, and each says where to read on."""
 
-from __future__ import annotations
-
 import datetime
 import pathlib
 import re

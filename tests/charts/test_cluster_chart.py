@@ -1,7 +1,5 @@
 """The chart of one RaftCluster by real Helm: what its values make, what they may not be, and what it says."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

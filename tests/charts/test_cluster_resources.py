@@ -1,7 +1,5 @@
 """Renders the users, backups and PodMonitor of the cluster chart with real Helm."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

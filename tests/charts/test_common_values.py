@@ -1,7 +1,5 @@
 """Both charts put `commonLabels` and `commonAnnotations` on every object, and reject the reserved keys."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs the Compose profile `monitoring` as plain processes. Only the addresses and paths in its files are replaced."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

@@ -1,7 +1,5 @@
 """The series that the operator exports for a simulated fault fire the alert on its condition."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

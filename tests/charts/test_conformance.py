@@ -1,7 +1,5 @@
 """Whatever the charts render, Kubernetes 1.34 to 1.37 know: kubeconform, strictly, over a matrix of values."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The dashboard as a file: what Grafana needs is there, and it names each metric that exists and no other."""
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 import itertools

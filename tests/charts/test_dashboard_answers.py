@@ -3,8 +3,6 @@
 It scrapes an archiver and three members with TLS and authentication, through a load, an election and a lost disk.
 """
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import pathlib

@@ -3,8 +3,6 @@
 All histories are in one database, and every cluster is named "db". A query that ignores the namespace therefore fails.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import shutil
 from collections.abc import Iterator

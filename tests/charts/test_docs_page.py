@@ -1,7 +1,5 @@
 """The page /docs in a real browser that reaches nothing but the member."""
 
-from __future__ import annotations
-
 import asyncio
 import pathlib
 import shutil

@@ -1,7 +1,5 @@
 """Checks with Prometheus's own relabeling that members with `spec.etcdMetrics` get the job label of etcd's alerts."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The programs of `helm test`, as the charts render them, against an API server with an ordinary certificate."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json
@@ -21,15 +19,6 @@ from tests.support.process_cluster import cluster
 
 PROGRAMS = {"served": OPERATOR, "writes": CLUSTER}
 MOUNT, SERVER = "/var/run/secrets/kubernetes.io/serviceaccount", "https://kubernetes.default.svc/"
-STRICT = """
-import ssl
-plain = ssl.create_default_context
-def as_python_313_makes_it(*arguments, **options):
-    context = plain(*arguments, **options)
-    context.verify_flags |= ssl.VERIFY_X509_STRICT
-    return context
-ssl.create_default_context = as_python_313_makes_it
-"""
 WAITING = {"type": "Available", "status": "False", "reason": "AwaitingBootstrap", "message": "two pods are missing"}
 RESPONSE: dict[str, Any] = {"metadata": {"generation": 1}, "status": {"observedGeneration": 1, "conditions": [WAITING]}}
 OBJECTS: dict[str, Any] = {}  # Secrets and ConfigMaps by path
@@ -85,7 +74,7 @@ def run(which: str, directory: Path, api: int, port: int, **values: Any) -> str:
     environment = {"PATH": str(Path(sys.executable).parent), "TMPDIR": str(directory)}
     arguments = [f"http://127.0.0.1:{port}/healthz", ""] if which == "served" else container["args"]
     done = subprocess.run(
-        [sys.executable, "-c", STRICT + program, *arguments],
+        [sys.executable, "-c", program, *arguments],
         capture_output=True,
         text=True,
         timeout=120,

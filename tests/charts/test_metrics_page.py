@@ -1,7 +1,5 @@
 """docs/reference/metrics.md is generated from the declared metrics."""
 
-from __future__ import annotations
-
 import pytest
 from tools.generators.metrics import page
 

@@ -1,7 +1,5 @@
 """The strictest NetworkPolicy admits every connection that Oarlock's own Pods make, with their real labels."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.charts.rendering import CLUSTER, OPERATOR, REFUSED, manifests, run, sets

@@ -1,7 +1,5 @@
 """The chart by real Helm: lint, a matrix of values, what is checked in, and that its roles are what the code uses."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

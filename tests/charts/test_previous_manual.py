@@ -1,7 +1,5 @@
 """The current charts accept the values and the `helm` commands in the previous release's manual."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The files of a release name the published images, and only a matching tag can be published."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The operator's rights as the chart grants them, in all namespaces and in one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import yaml

@@ -1,7 +1,5 @@
 """docs/reference/helm-values.md lists every value of both charts, with what its comment says."""
 
-from __future__ import annotations
-
 import pytest
 from tools.generators import values
 

@@ -3,8 +3,6 @@
 The page's Content-Security-Policy forbids `eval`, which `page.wait_for_function` needs. Wait with `expect` instead.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import re

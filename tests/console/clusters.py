@@ -1,7 +1,5 @@
 """Runs the clusters that the console's tests share."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 from collections.abc import AsyncIterator, Iterable

@@ -1,7 +1,5 @@
 """Provides the browser and the shared clusters. A test that stops a member starts its own cluster with `serve`."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """Provides what the tests of the views for keys, locks and state machines share."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 from urllib.parse import quote

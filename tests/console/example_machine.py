@@ -1,7 +1,5 @@
 """Combines the example state machines, so that one member serves them all, and adds parameters of other types."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from decimal import Decimal
 from enum import Enum

@@ -1,7 +1,5 @@
 """Relays the browser's connections to a member, and injects faults that Playwright's routes cannot produce."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

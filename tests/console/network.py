@@ -6,8 +6,6 @@ Chromium aborts its requests with ERR_NETWORK_CHANGED whenever a network interfa
 because a container starts.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

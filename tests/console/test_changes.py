@@ -1,7 +1,5 @@
 """Tests that the console changes only what the user asked for, and loses no draft."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

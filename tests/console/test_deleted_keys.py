@@ -1,7 +1,5 @@
 """Rule 55 (undo): tests the list of deleted keys and their restore."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.async_api import expect
 from tests.console.browser import Console

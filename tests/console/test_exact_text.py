@@ -1,7 +1,5 @@
 """Tests that the console shows and sends its users' text exactly, and that no character can disguise a key."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

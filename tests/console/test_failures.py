@@ -1,7 +1,5 @@
 """Tests what the console reports when requests are lost, repeated, delayed or rejected."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

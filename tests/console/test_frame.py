@@ -1,7 +1,5 @@
 """Tests the page frame and the shared modules: navigation, signing in, streams, dialogs and formatting."""
 
-from __future__ import annotations
-
 import pathlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that the console's hints and summaries are accurate, and that they lead the user to the next step."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

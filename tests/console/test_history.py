@@ -1,7 +1,5 @@
 """Tests the times and callers in a key's history."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta, timezone
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the Keys view."""
 
-from __future__ import annotations
-
 import json
 
 from playwright.async_api import Route, expect

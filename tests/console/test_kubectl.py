@@ -1,7 +1,5 @@
 """Opens the console of a cluster with TLS and authentication through `kubectl raft console`, in a real browser."""
 
-from __future__ import annotations
-
 import pathlib
 
 from playwright.async_api import Browser, expect

@@ -1,7 +1,5 @@
 """Tests the Load view."""
 
-from __future__ import annotations
-
 import asyncio
 import pathlib
 from collections.abc import AsyncIterator

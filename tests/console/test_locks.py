@@ -1,7 +1,5 @@
 """Tests the Locks view."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import quote
 

@@ -1,7 +1,5 @@
 """Tests the State machine view."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

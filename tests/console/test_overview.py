@@ -1,7 +1,5 @@
 """Tests the Overview view."""
 
-from __future__ import annotations
-
 import asyncio
 import pathlib
 import re

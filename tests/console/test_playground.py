@@ -1,7 +1,5 @@
 """Tests the playground's page against `oarlock dev`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the Content-Security-Policy, the protection against other sites, TLS and proxies in a real browser."""
 
-from __future__ import annotations
-
 import pathlib
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the way from the sign-in dialog to a saved key, over TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pathlib

@@ -1,7 +1,5 @@
 """Lints and type-checks the console's files. `make format-console` fixes their formatting."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 import re

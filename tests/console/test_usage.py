@@ -1,7 +1,5 @@
 """Tests the Usage view."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import random

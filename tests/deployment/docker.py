@@ -4,8 +4,6 @@ The sandbox has no registry. Debian's Python and Prometheus are imported under t
 Grafana does not run.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """Builds and caches the sandbox's Debian root and Python packages. Only this module needs the network."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 from pathlib import Path

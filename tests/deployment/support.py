@@ -5,8 +5,6 @@
 * The sandbox removes itself when the test process exits, even after SIGKILL, or after `LIFETIME_SECONDS`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shlex

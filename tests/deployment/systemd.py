@@ -1,7 +1,5 @@
 """Runs the manual's commands on three hosts with a real systemd: `make test-long PART=deployment ONLY=systemd`."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 An `Access` describes one moment. A restore, a re-creation or a change of TLS needs a new one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,7 +1,5 @@
 """Checks that the members of a RaftCluster reject a client without credentials, with and without TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

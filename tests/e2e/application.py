@@ -1,7 +1,5 @@
 """Deploys manifests/samples/application.yaml, and runs a Python client without arguments in its Pod."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

@@ -6,8 +6,6 @@ the API server asks for `create` too. An operator that is uninstalled ends after
 refused from then on, until the binding is made again, is no lack of rights.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ Rules of this module:
 * Traffic stays inside: host, nodes and pods share namespaces and a bridge that tools/kube/kube.py made.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import ctypes
@@ -37,7 +35,7 @@ Object = dict[str, Any]
 T = TypeVar("T")
 
 
-def until(what: str, check: Callable[[], T], seconds: float, every: float = 0.5) -> T:
+def until[T](what: str, check: Callable[[], T], seconds: float, every: float = 0.5) -> T:
     """Call `check` until it returns something true; raises TimeoutError with its last result."""
     return wait_until(check, what, seconds=seconds, interval=every)
 

@@ -1,7 +1,5 @@
 """One Kubernetes for the session; on a failure its state and logs go to build/test-logs/e2e."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

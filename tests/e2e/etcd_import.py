@@ -3,8 +3,6 @@
 `make test-long PART=kubernetes` runs this file.
 """
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

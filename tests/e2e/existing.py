@@ -5,8 +5,6 @@
 * Everything that the run creates is deleted afterward, also after a failure, Ctrl-C or SIGTERM.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

@@ -3,8 +3,6 @@
 Only the first cluster has running Pods. See benchmarks/README.md for the command.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -3,8 +3,6 @@
 Run this file alone, because its objects are only removed with its Kubernetes. See benchmarks/README.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import re

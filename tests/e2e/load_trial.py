@@ -14,8 +14,6 @@ Rules of this module:
 * What was seen is printed, whatever becomes of it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import bisect
 import contextlib

@@ -4,9 +4,6 @@ Rule of this module: a log is kept by a second name (a hard link) as soon as it 
 in time before the kubelet deletes it.
 """
 
-from __future__ import annotations
-
-import glob
 import json
 import os
 import pathlib
@@ -31,15 +28,13 @@ class LogKeeper(threading.Thread):
             self.keep()
 
     def keep(self) -> None:
-        # Unlike `Path.glob` in Python 3.11, this function tolerates directories that are deleted during the search.
-        for name in glob.glob("node-*/var/log/pods/*/*/*.log*", root_dir=self.state):
-            path = self.state / name
+        for path in self.state.glob("node-*/var/log/pods/*/*/*.log*"):
             node, (pod, container) = path.relative_to(self.state).parts[0], path.parts[-3:-1]
             try:
                 name = self.directory / f"{pod}_{container}_{node}_{path.stat().st_ino}.log"
                 if not name.exists():
                     os.link(path, name)
-            except (FileNotFoundError, FileExistsError):
+            except FileNotFoundError, FileExistsError:
                 continue  # The kubelet deleted the log, or another thread has just kept it.
 
     def stop(self) -> None:

@@ -5,8 +5,6 @@ Rules of this module:
 * A kill counts only if `status.operation` is still there, unfinished, when it is dead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pathlib
@@ -64,7 +62,7 @@ def processes(pod_uid: str = "", program: str = "oarlock-operator") -> Iterator[
         try:
             command = (path / "cmdline").read_bytes().split(b"\0")
             group = (path / "cgroup").read_text().replace("_", "-")
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue  # it ended meanwhile
         ours = "/kt/" in group and pod_uid in group
         if ours and any(part.endswith(f"/{program}".encode()) for part in command[:2]):

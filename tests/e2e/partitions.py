@@ -1,7 +1,5 @@
 """Partitions a member from its peers, with firewall rules in the network namespace of its Pod."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import subprocess

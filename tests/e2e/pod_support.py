@@ -1,7 +1,5 @@
 """Runs a command in a Pod that meets the restricted security standard."""
 
-from __future__ import annotations
-
 from tests.e2e.cluster import IMAGES, Kubernetes, until
 
 CREDENTIALS = "/var/run/secrets/oarlock"  # Clients read this directory without being told.

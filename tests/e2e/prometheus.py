@@ -3,8 +3,6 @@
 Rule of this module: it asks by PromQL only, as an alert would; a metric that Prometheus cannot use does not exist.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

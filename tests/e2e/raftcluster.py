@@ -3,8 +3,6 @@
 Rule of this module: it looks through the API server and the members' own ports, never into the operator.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -46,7 +44,7 @@ class RaftCluster:
         while True:
             try:
                 return self.access().request(method, path, **options)
-            except (httpx.ConnectError, httpx.ConnectTimeout):
+            except httpx.ConnectError, httpx.ConnectTimeout:
                 if time.monotonic() > deadline:
                     raise
                 time.sleep(0.5)

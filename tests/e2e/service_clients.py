@@ -1,7 +1,5 @@
 """Runs the workloads of tests/etcd/restarts through a RaftCluster's Service, or with its Pod names."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import tempfile

@@ -1,7 +1,5 @@
 """A shell as a person has it who looks after the tests' Kubernetes: `kubectl`, `kubectl raft`, and a kubeconfig."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import shlex

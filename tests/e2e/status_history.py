@@ -3,8 +3,6 @@
 Rule of this module: it only looks. What follows from a status is `load_trial.py`'s business.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -3,8 +3,6 @@
 Objects that need no pods are paused: the operator writes their status and nothing else.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Iterator

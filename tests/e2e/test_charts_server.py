@@ -1,7 +1,5 @@
 """`helm template | kubectl apply --dry-run=server`: a real API server takes what both charts render, unwarned."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The client Service carries gRPC and HTTP/1.1, and a RaftCluster can require client certificates on both."""
 
-from __future__ import annotations
-
 import datetime
 import pathlib
 import ssl

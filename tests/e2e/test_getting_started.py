@@ -3,8 +3,6 @@
 The installation commands need Docker. The fixtures install the same manifest with images that buildah has built.
 """
 
-from __future__ import annotations
-
 import json
 import pathlib
 

@@ -1,7 +1,5 @@
 """The ground that everything else stands on: the Dockerfile's image runs in a pod of a real Kubernetes."""
 
-from __future__ import annotations
-
 from tests.e2e.cluster import Kubernetes
 from tests.e2e.pod_support import run_pod
 

@@ -1,7 +1,5 @@
 """`kubectl raft` in a person's hands: each command on a living cluster, without its operator, and without a leader."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 import subprocess

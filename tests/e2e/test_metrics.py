@@ -1,7 +1,5 @@
 """A real Prometheus scrapes three members and the operator: each metric is there, and moves when it should."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -1,7 +1,5 @@
 """An operator with rights in one namespace alone carries a cluster through its life, and is refused nothing there."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ The tests of this file run in order on one cluster, as a person would go on with
 Kubernetes cluster (existing.py), where they do not power off a Node.
 """
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 

@@ -3,8 +3,6 @@
 Each volume is copied while its file system is frozen, like a snapshot. The volumes are copied at different moments.
 """
 
-from __future__ import annotations
-
 import subprocess
 import time
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 apt runs with its own package lists, so the packages and the package sources of the host do not change.
 """
 
-from __future__ import annotations
-
 import functools
 import subprocess
 import tempfile

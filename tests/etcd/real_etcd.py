@@ -3,8 +3,6 @@
 The server is part of the program that tools/kube/build.sh builds, so CI does not compile it a second time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import subprocess

@@ -4,8 +4,6 @@ The alerts are rendered from etcd's Go module. Their expressions are queried dir
 The tables in docs/reference/etcd.md are the expected results.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -4,8 +4,6 @@ If the recording differs, do not record it again with the current sources. Membe
 tests/integration/cluster/test_released_histories.py shows the first entry that has a different outcome.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import defaultdict
 from pathlib import Path

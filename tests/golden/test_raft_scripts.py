@@ -22,8 +22,6 @@ the difference before it is committed.
     show, log a
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

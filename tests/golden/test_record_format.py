@@ -3,8 +3,6 @@
 Existing state files contain these bytes, so a different format needs a new cluster version.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs Python on Linux with the system interface of macOS, as far as Oarlock can tell (see `site/sitecustomize.py`)."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -3,8 +3,6 @@
 The exit status is not 0 if one survived, or if the operator as it is fails in a scenario that caught one.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -3,8 +3,6 @@
 Rule of this module: an edit whose old text does not occur exactly once in its file is a failure: it has no effect.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

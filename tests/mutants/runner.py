@@ -3,8 +3,6 @@
 Only the checks in `caught_by` catch a mutant. If a scenario fails in another way, the next seed is tried.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

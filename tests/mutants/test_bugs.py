@@ -1,7 +1,5 @@
 """The mutants as data: every edit fits the sources, what must catch a bug is there, and README.md names them."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections import Counter

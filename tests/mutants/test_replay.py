@@ -1,7 +1,5 @@
 """Runs a few mutants, to show that each harness still detects bugs. `make mutants` runs all of them."""
 
-from __future__ import annotations
-
 import pytest
 from tests.mutants.catalog import all_mutants
 from tests.mutants.runner import operator, run_mutant

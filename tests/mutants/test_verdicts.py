@@ -1,7 +1,5 @@
 """What counts as a catch: the verdict of an oracle, and of one that the bug names."""
 
-from __future__ import annotations
-
 import pytest
 from tests.mutants.runner import run_seeds
 from tests.mutants.verdicts import CRASH, GAVE_UP, ORACLE, OWN_ASSERTION, of_scenario, of_test

@@ -3,8 +3,6 @@
 Rule of this module: a crash, an import error and a search that gave up are no verdicts of an oracle.
 """
 
-from __future__ import annotations
-
 import re
 
 CRASH, GAVE_UP = "a crash", "a search that gave up"

@@ -1,7 +1,5 @@
 """Builds inputs for the planner. `world()` returns a healthy three-member cluster, which its arguments modify."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

@@ -10,8 +10,6 @@ The seed determines the whole scenario. To reproduce a failure:
     asyncio.run(scenario.run())  # Then inspect scenario.events, scenario.sim.writes and scenario.sim.calls.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import logging

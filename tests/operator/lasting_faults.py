@@ -4,8 +4,6 @@ A disk's fault ends when its PVC is replaced. Any other fault belongs to a Pod's
 restart and a replacement.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Awaitable, Callable
 

@@ -7,8 +7,6 @@ The faults are then healed, and everything must finish without another edit. To 
     python -m tests.operator.lasting_fuzzer FIRST_SEED COUNT
 """
 
-from __future__ import annotations
-
 import random
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Derives test values from the declarations in `Spec`, so that a new member setting is tested automatically."""
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 from oarlock_operator.api.spec import USAGE, Spec

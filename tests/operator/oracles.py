@@ -9,8 +9,6 @@ in `caught_by`. A checker uses one or both of these sources:
   API server or of the member have not rejected.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from itertools import combinations
 from typing import TYPE_CHECKING

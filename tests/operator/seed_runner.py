@@ -1,7 +1,5 @@
 """Runs the seeds of update_fuzzer.py and lasting_fuzzer.py, and reports their violations."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 A case maps a field's path to its value. Use `Case` if the field needs other fields, or if its effect is permanent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any

@@ -3,8 +3,6 @@
 The checks compare the raw objects and responses that the operator received. They use none of its planning code.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """A default that its own format refuses makes the whole CRD invalid, and only an API server says so."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

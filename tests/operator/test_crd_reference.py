@@ -1,7 +1,5 @@
 """docs/reference/custom-resources.md: tables from the models, and a part by hand that they leave alone."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

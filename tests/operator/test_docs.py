@@ -1,7 +1,5 @@
 """The manual lists every reason that a condition can have, and every setting of the operator."""
 
-from __future__ import annotations
-
 import ast
 import pathlib
 import re

@@ -3,8 +3,6 @@
 After the scenario everything heals, and the cluster must reach what its spec says (invariant 24), by whatever road.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from typing import Any

@@ -7,8 +7,6 @@ backups (I23), recovery of a lost quorum, certificates. What a real Raft must ke
 has its own tests below the operator; here it is what the operator might do to it.
 """
 
-from __future__ import annotations
-
 import ast
 from collections import Counter
 from concurrent.futures import ProcessPoolExecutor

@@ -1,7 +1,5 @@
 """What random scenarios found in the operator, each told once more by hand."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.fake.api_server import token_of
 from tests.operator.fake.cluster import NAME, FakeKube, FakeMembers, OpenSim

@@ -4,8 +4,6 @@ Each test runs the real reconcilers, and observes the behavior before, with and 
 its field has no observed effect. The cases are in `spec_cases.py`.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Awaitable, Callable

@@ -15,8 +15,6 @@ To run new seeds:
     python -m tests.operator.update_fuzzer FIRST_SEED COUNT
 """
 
-from __future__ import annotations
-
 import copy
 import random
 import re

@@ -4,8 +4,6 @@ The reasons are those of "What waits, and why" in docs/concepts/design.md. The c
 cluster, and use none of the operator's planning code.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Mutates valid input for the tests that fuzz parsers."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 bends = st.lists(

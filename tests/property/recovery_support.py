@@ -1,7 +1,5 @@
 """A model of the members that take part in a quorum recovery."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from oarlock.quorum_recovery.steps import AdminCall, AdminFailure, AdminReply

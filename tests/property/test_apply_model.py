@@ -6,8 +6,6 @@ pages since the checkpoint into garbage and loses of the log what was not writte
 the state hash that of a second store to which the same entries were applied one at a time.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

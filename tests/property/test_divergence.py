@@ -4,8 +4,6 @@ A member's life: a state for each of four steps, which it made of the one before
 At any step it may go astray, to a state of its own, and every state made of that is astray as well (rule 26).
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from itertools import product

@@ -1,7 +1,5 @@
 """Damages etcd snapshots at random. Each one must be rejected with a cause, or result in a valid backup."""
 
-from __future__ import annotations
-
 import collections
 import os
 import random

@@ -1,7 +1,5 @@
 """Compares live queries with ordinary queries under random commands, subscriptions and pauses."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from itertools import pairwise

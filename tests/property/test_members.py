@@ -1,7 +1,5 @@
 """Members under random faults, from one seed each: what they told their clients is judged by what was committed."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

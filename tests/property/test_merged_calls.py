@@ -1,7 +1,5 @@
 """Checks the rules for merging and retrying, with random calls, cancellations and faults on a virtual clock."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import secrets

@@ -1,7 +1,5 @@
 """Replays seeded logs of calls with the current code and with release c3a9aec, and compares the results."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

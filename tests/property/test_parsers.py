@@ -3,8 +3,6 @@
 Bytes are made of valid ones, bent: bits flipped, cut, doubled, joined. Pure noise never gets past a magic number.
 """
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import json

@@ -1,7 +1,5 @@
 """Streams between members, without a network: every answer to a hello, every damaged bit, any way to fill a window."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from itertools import product

@@ -1,7 +1,5 @@
 """Compares the overview's figures and the check before a removal with a reference, for all small clusters."""
 
-from __future__ import annotations
-
 from itertools import combinations_with_replacement, product
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Whether a cluster that lost its quorum may go on, and from whose data (rule 37): all small configurations, and all
 ways in which two people can come to different conclusions about them."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection, Iterator, Sequence
 

@@ -1,8 +1,6 @@
 """The steps of a recovery, against a model of members that can be frozen: two people at once, in any order of their
 calls (rule 37). What the members themselves do is in tests/simulation/test_recoveries.py."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Collection
 from typing import Any

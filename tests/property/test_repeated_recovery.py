@@ -1,7 +1,5 @@
 """Backups, restores and recoveries of a real member, several in a row: each must work as the first one does."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import random

@@ -4,8 +4,6 @@ The commands of a batch share one LMDB transaction, as they do on a follower. kv
 locks and compaction.
 """
 
-from __future__ import annotations
-
 import random
 import struct
 import tempfile

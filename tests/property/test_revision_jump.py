@@ -1,7 +1,5 @@
 """A restored cluster starts above the revisions of its predecessors (rule 35, revision jump)."""
 
-from __future__ import annotations
-
 import random
 import time
 from typing import NamedTuple

@@ -3,14 +3,13 @@
 See safety rule 51 (damage never spreads).
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random
 import shutil
 from collections import Counter
 from collections.abc import Callable
+from compression import zstd
 from contextlib import closing
 from mmap import PAGESIZE
 from pathlib import Path
@@ -36,7 +35,7 @@ from oarlock.machine.restore import restore
 from oarlock.raft.types import Configuration
 from oarlock.storage import log_dump
 from oarlock.storage.checkpoint_record import COPIES, read_checkpoint
-from oarlock.storage.compressed import compressed_path, zstd
+from oarlock.storage.compressed import compressed_path
 from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.frame import HEADER_BYTES
 from oarlock.storage.segment import segment_path

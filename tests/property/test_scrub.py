@@ -1,7 +1,5 @@
 """Rule 50 (record checks): under writes, the scrub finishes, finds lost records and raises no false alarm."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 from pathlib import Path

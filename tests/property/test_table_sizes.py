@@ -1,7 +1,5 @@
 """Bounded tables and caches: they fill, reject or evict at the limit, and accept entries again afterwards."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 from pathlib import Path

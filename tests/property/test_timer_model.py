@@ -4,8 +4,6 @@ Commands start, replace and cancel timers, and may fail at any point. The comman
 uses the timer's own key. Delays and keys come from small sets, so that timers collide and fire in the same round.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from contextlib import nullcontext

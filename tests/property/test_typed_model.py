@@ -4,8 +4,6 @@ One member applies each command by itself; another gets them in batches, with sl
 job that a crash struck before its commit. Both hold what the dicts hold, and the same state hash.
 """
 
-from __future__ import annotations
-
 import copy
 import random
 from pathlib import Path
@@ -123,7 +121,7 @@ def test_custom_state_machine_matches_a_model_of_plain_dicts(
         trial = copy.deepcopy(model)
         try:
             play(trial, [*steps])
-        except (Rejected, Stumbled):
+        except Rejected, Stumbled:
             continue
         model = trial
     home: Path = tmp_path_factory.mktemp("typed")

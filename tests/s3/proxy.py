@@ -1,7 +1,5 @@
 """A proxy in front of the tests' S3 server that rejects some requests, to imitate a different service."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import AsyncIterator, Callable

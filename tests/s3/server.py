@@ -6,8 +6,6 @@
 It listens on a loopback address alone. It is kept in ~/.cache/oarlock by content.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import hashlib

@@ -8,8 +8,6 @@ The exit status is 1 if any run fails.
 The section "Simulation" of tests/README.md lists the faults and the checks.
 """
 
-from __future__ import annotations
-
 import argparse
 import pathlib
 import sys

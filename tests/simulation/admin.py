@@ -3,8 +3,6 @@
 The administrator requests only operations that the admin API offers. A rejected request does not fail the run.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any

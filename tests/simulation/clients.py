@@ -5,8 +5,6 @@ Idempotency-Key is retried, or repeated long after it has finished. Each operati
 ledger finds it in the log.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import deque
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Damages the states of simulated members, and observes their repair."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -6,8 +6,6 @@ coverage point (`fault: ...`) only if it was really injected.
 The name of a fault's method is also its name in `--without`, in kept.json and in tests/README.md.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Collection
 from contextlib import suppress

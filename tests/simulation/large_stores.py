@@ -3,8 +3,6 @@
 The choices have their own random numbers. They therefore do not change a seed's cluster size or its other faults.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -4,8 +4,6 @@ This module does no I/O, and relies only on docs/reference/http-api.md. A respon
 such as a 500 or an ETag that differs from the revision, fails the check [answer].
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode

@@ -3,8 +3,6 @@
 A run depends only on its seed and its options. The worker process and the runs before it have no effect.
 """
 
-from __future__ import annotations
-
 import gc
 import itertools
 import os

@@ -4,8 +4,6 @@ The seed selects the cluster's size, a subset of the faults, and their frequency
 kinds of fault explores them more deeply. After the faults end, the cluster must converge within a time limit.
 """
 
-from __future__ import annotations
-
 import gc
 import shutil
 import tempfile

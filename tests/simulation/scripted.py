@@ -3,8 +3,6 @@
 The members and their HTTP application are real. All clocks run at the same rate, so a test can state exact deadlines.
 """
 
-from __future__ import annotations
-
 import gc
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator

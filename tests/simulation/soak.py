@@ -4,8 +4,6 @@ The first seed derives from the start time, so that each soak runs different see
 kept.json, whose seeds the simulation tier always runs.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import time

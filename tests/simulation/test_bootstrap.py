@@ -1,7 +1,5 @@
 """No concurrent, interrupted or mistaken bootstrap creates a second writable cluster. Rule 16 (cluster ID binding)."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from typing import Any

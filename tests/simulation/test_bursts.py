@@ -1,7 +1,5 @@
 """Rule 53 (fair sharing): a burst of etcd's calls waits as long as the cluster completes earlier writes."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A repair that changes acknowledged results. See safety rule 51 (damage never spreads)."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import re

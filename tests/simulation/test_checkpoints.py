@@ -1,7 +1,5 @@
 """Tests how checkpoints work together with the rest of a member (rule 46, checkpoints)."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -3,8 +3,6 @@
 See rules 12 (conditional membership changes) and 14 (joint consensus).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from itertools import product

@@ -1,7 +1,5 @@
 """Runs transactions, leases, locks and watches under faults, and shows that each of their oracles can fail."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

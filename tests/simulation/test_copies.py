@@ -1,7 +1,5 @@
 """Copied directories and duplicate processes in virtual time (rules 38 and 39)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Rules 52 (defragmentation) and 49 (shared transactions) on real members in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from typing import Any

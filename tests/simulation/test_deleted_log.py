@@ -1,7 +1,5 @@
 """All members lose their log files at once. See safety rule 51 (damage never spreads)."""
 
-from __future__ import annotations
-
 from tests.simulation.scripted import running_cluster
 
 from oarlock.kv import encode_put

@@ -1,7 +1,5 @@
 """Corrupts a running leader's snapshot when no new one is due. In random runs, a new snapshot soon replaces it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

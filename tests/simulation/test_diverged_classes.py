@@ -1,7 +1,5 @@
 """A new class version makes a member with a different state copy the leader's (rule 26, state hash comparison)."""
 
-from __future__ import annotations
-
 from tests.simulation.scripted import running_cluster
 
 from oarlock import Machine, Value, command

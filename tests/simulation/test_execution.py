@@ -1,7 +1,5 @@
 """Checks safety rules 40 (execution on the leader) and 41 (timers and waiting commands) under random faults."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 The tests cover safety rules 28 (cluster time), 40 (execution on the leader) and 41 (timers and waiting commands).
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A member reports the causes of its sickness, and the facts that are derived for release 0.7.0 agree with them."""
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.scripted import running_cluster
 

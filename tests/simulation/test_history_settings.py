@@ -1,7 +1,5 @@
 """The leader keeps the history that any member asks for (rule 24, non-blocking apply)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

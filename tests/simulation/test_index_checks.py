@@ -1,7 +1,5 @@
 """Deploys a different index function without a new version of the class, in virtual time."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Known damage fails only the requests that need the damaged data. See safety rule 51 (damage never spreads)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from mmap import PAGESIZE

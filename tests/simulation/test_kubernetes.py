@@ -1,7 +1,5 @@
 """Runs etcd's API as Kubernetes uses it under faults, and shows that each of its oracles can fail."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

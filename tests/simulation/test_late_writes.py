@@ -4,8 +4,6 @@ The core ignores such a write, but the member sends the response that waited for
 the write too. See rule 7 (ordered persistence).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

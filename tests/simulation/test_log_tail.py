@@ -1,7 +1,5 @@
 """Members keep little of their log in memory, and read the rest from disk (rule 48, log tail)."""
 
-from __future__ import annotations
-
 import errno
 from contextlib import AbstractContextManager
 from typing import Any

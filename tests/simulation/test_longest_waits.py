@@ -1,7 +1,5 @@
 """The longest `wait_seconds` run out on time, on a simulated clock."""
 
-from __future__ import annotations
-
 from tests.simulation.scripted import running_cluster
 
 WEEK_SECONDS = 7 * 86_400

@@ -1,7 +1,5 @@
 """Runs a custom state machine under the same faults as the store."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Shows that each oracle can fail, by falsifying its records or a member's state in an otherwise correct run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The page check limits how long a damaged page gives wrong results. See safety rule 51 (damage never spreads)."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from mmap import PAGESIZE

@@ -1,7 +1,5 @@
 """Rule 8 (write outcomes): a member that was paused serves the calls that reached it in the meantime, once each."""
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.scripted import running_cluster
 

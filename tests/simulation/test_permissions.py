@@ -1,7 +1,5 @@
 """Followers apply a committed change of permissions immediately, and still delay ordinary writes (rule 27)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

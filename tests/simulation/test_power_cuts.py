@@ -4,8 +4,6 @@ See safety rules 18 (snapshot installation), 46 (checkpoints), 47 (snapshot poli
 52 (defragmentation).
 """
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.scenarios import power_cuts
 from tests.simulation.scenarios.power_cuts import FAULTS, Case, Fault, cut_power

@@ -5,8 +5,6 @@ call. A fault affects the first leader (L), the follower that succeeds it (S), o
 cut between the members that have these roles at that moment, because any leader depends on its own links.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from typing import NamedTuple

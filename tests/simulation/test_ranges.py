@@ -1,7 +1,5 @@
 """Range transactions during and after an upgrade to cluster version 4, under faults. Each new oracle can fail."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 Computation takes no virtual time, and every message and sync takes a fixed time. The limits are therefore exact.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Recoveries of clusters that lost their quorum, and of some that did not (rule 37)."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

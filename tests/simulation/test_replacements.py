@@ -3,8 +3,6 @@
 See rules 18 (snapshot installation), 51 (damage never spreads) and 52 (defragmentation).
 """
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.scenarios import replacements as events
 from tests.simulation.scenarios.replacements import Event, prepared, sweep

@@ -1,7 +1,5 @@
 """Requests a reset before the member's removal is committed. With real processes, that window is too short to hit."""
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.scenario import opened
 

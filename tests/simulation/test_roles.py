@@ -1,7 +1,5 @@
 """Revokes a role during a leader change, while a user of that role writes (safety rule 36, replicated permissions)."""
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.scripted import Call, running_cluster
 

@@ -1,7 +1,5 @@
 """Runs the fixed seeds and those that once failed, and tests the simulator's coverage and determinism."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Tests a cluster whose election timeout has been raised for a network with a long round-trip time."""
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.scripted import running_cluster
 

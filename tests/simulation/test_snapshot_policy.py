@@ -1,7 +1,5 @@
 """Members that rely on their checkpoints, and take snapshots only on demand. See safety rule 47 (snapshot policy)."""
 
-from __future__ import annotations
-
 import re
 from contextlib import AbstractContextManager
 from itertools import product

@@ -1,7 +1,5 @@
 """A member rests after a snapshot. See safety rules 20 (snapshot scheduling) and 46 (checkpoints)."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Reads from a member that has just lost its majority. Random scenarios rarely send a read at that moment."""
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.infrastructure.etcd_exchange import EtcdExchange, EtcdRequest
 from tests.simulation.scripted import running_cluster

@@ -1,7 +1,5 @@
 """Detection and repair of a damaged state. See safety rule 51 (damage never spreads)."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 from mmap import PAGESIZE

@@ -1,7 +1,5 @@
 """The simulated disk loses exactly those parts of `state/` that rule 46 (checkpoints) does not rely on."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Safety rule 59 (working voters): real members report a voter from which no leader receives anything."""
 
-from __future__ import annotations
-
 from tests.simulation.overview import overview
 from tests.simulation.scripted import running_cluster
 

@@ -1,7 +1,5 @@
 """Runs `oarlock archive` as real processes."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

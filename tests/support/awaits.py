@@ -8,8 +8,6 @@ An await is identified by its call stack, so a loop is stopped in its first iter
 identical. An await that does not suspend cannot be interrupted, and is skipped. Any asyncio event loop works.
 """
 
-from __future__ import annotations
-
 import asyncio
 import types
 from collections.abc import Coroutine, Generator, Iterator

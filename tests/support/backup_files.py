@@ -1,7 +1,5 @@
 """Builds small, real backup files: an intact one, a damaged one, and one from a future release."""
 
-from __future__ import annotations
-
 import functools
 import tempfile
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Defines the state machine for the tests of live queries."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from oarlock import Index, Machine, Rejected, Table, command, query

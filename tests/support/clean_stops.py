@@ -1,7 +1,5 @@
 """Detects the clean stop of a member, and imitates the clean stop of an earlier release."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from oarlock.storage.checkpoint_record import COPIES, read_checkpoint

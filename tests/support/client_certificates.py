@@ -1,7 +1,5 @@
 """Runs real members that verify client certificates, and creates the certificates and contexts of their clients."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import pathlib

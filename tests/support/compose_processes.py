@@ -3,8 +3,6 @@
 Loopback ports replace the containers' addresses, and directories replace their volumes and secrets.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

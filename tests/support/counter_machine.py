@@ -3,8 +3,6 @@
 A command is a name, in UTF-8, of at most 64 bytes; it adds one. The answer's body is the new count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from hashlib import blake2b
 

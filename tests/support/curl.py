@@ -1,7 +1,5 @@
 """Runs curl, which is an independent client for HTTP/2 with TLS."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Iterator

@@ -122,10 +122,7 @@ def _record(form: str, first: Declared, second: Declared, default: Any) -> Decla
     elif form == "model":
         given = {"a": (first.type, ...), "b": (second.type, default if has_default else ...)}
         config = pydantic.ConfigDict(frozen=True, arbitrary_types_allowed=True)
-        try:
-            cls = pydantic.create_model(name, __config__=config, **given)
-        except pydantic.PydanticUserError:  # Before Python 3.12, pydantic rejects `typing.TypedDict`.
-            return _record("dataclass", first, second, default)
+        cls = pydantic.create_model(name, __config__=config, **given)
     elif form in ("attrs", "NamedTuple"):
         namespace = {"__annotations__": {"a": first.type, "b": second.type}, "__module__": __name__}
         namespace |= {"b": default} if has_default else {}

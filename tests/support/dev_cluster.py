@@ -1,7 +1,5 @@
 """Runs `oarlock dev` for the tests of its playground."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket

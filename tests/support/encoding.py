@@ -1,7 +1,5 @@
 """Encodes peer frames, for tests that pass them directly to the code under test."""
 
-from __future__ import annotations
-
 import google_crc32c
 
 from oarlock.peers.frames import HEADER

@@ -1,7 +1,5 @@
 """Functions that never return, and that hold a lock for all or most of the time."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import time

@@ -9,8 +9,6 @@
 Methods are named without their service. A failed call raises `grpc.RpcError`, and `status_of` returns its status.
 """
 
-from __future__ import annotations
-
 import queue
 import threading
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Calls the unary methods of etcd's API on an in-process member, so that a test controls the order of events."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -4,8 +4,6 @@ Like bbolt, the builder stores a small bucket inline, and extends a page with ov
 It shares no code with Oarlock's export.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Sets up users and roles through etcd's API, in Oarlock or in a real etcd."""
 
-from __future__ import annotations
-
 from tests.support.etcd_client import EtcdClient
 
 PASSWORD = "correct horse.battery"

@@ -1,7 +1,5 @@
 """Runs Watch streams against a member in the test's process, with exact control over backpressure."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -13,8 +13,6 @@ Rules of this module:
 * Tests of the start itself, and all that need another Python or a wrapper, run a new interpreter instead.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import functools

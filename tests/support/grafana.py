@@ -4,8 +4,6 @@ Rule of this module: what is asked is what is shipped (the JSON in the chart), w
 else; a query without an answer is a complaint, and there are no exceptions.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import pathlib

@@ -1,7 +1,5 @@
 """Runs the client port's server on loopback in the test's event loop, with small gRPC methods instead of a member."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Iterable

@@ -10,8 +10,6 @@ A test that provokes such an exception must call `take_unawaited_errors` and ass
 The plugin schedules no callback and keeps no task alive, so it does not change a simulation run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import signal

@@ -3,8 +3,6 @@
 No server and no socket: requests go to the applications through httpx's ASGI transport.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

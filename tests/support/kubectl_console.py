@@ -3,8 +3,6 @@
 The script's `port-forward` reports a member's own client port, so the command connects directly to that member.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

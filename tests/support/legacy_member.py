@@ -1,7 +1,5 @@
 """Runs a custom state machine as before cluster version 3, where the log holds calls that every member executes."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Runs `Board` on a member in the test's process, with a hub for live queries and subscribers that record results."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

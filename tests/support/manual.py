@@ -1,7 +1,5 @@
 """Reads the pages of the manual, so that tests can run their commands and check their tables."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Assembles the real parts of a member, but not its Raft loop, so that a test decides what is applied and durable."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Reads values from the text of a /metrics response."""
 
-from __future__ import annotations
-
 
 def metric(text: str, series: str, *, required: bool = True) -> float:
     """Returns the sum of the samples of `series`: a complete metric name, with any prefix of its labels."""

@@ -1,7 +1,5 @@
 """Runs an embedded member below a path prefix of a FastAPI application, on uvicorn, in the test's event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Writes a credentials directory as the kubelet writes the volume of a Secret."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import shutil

@@ -1,7 +1,5 @@
 """Evaluates a NetworkPolicy as an enforcing network plugin would. The plugin of the test cluster enforces none."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address, ip_network
 
 from oarlock_operator.api.base import Manifest

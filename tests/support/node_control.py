@@ -1,7 +1,5 @@
 """Stops and awaits the private background tasks of a Node that runs in the process of the test."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Produces the data of earlier cluster versions, which members still read but no longer write."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any

@@ -3,8 +3,6 @@
 A pod that names no user and no fsGroup gets those of its namespace, with group 0. A pod that names others is rejected.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 USER = 1000680000

@@ -1,7 +1,5 @@
 """Makes certificates with the `openssl` command and its defaults, as users do."""
 
-from __future__ import annotations
-
 import functools
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Builds observations of a cluster, for the tests of the overview's pure functions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from oarlock.api.overview.observation import MemberReport, Observation

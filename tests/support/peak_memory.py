@@ -1,7 +1,5 @@
 """Measures the memory of real processes on Linux. Mapped files do not count, because the kernel can reclaim them."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import threading

@@ -4,8 +4,6 @@ Every process is stopped by its process ID when the test ends. A member keeps it
 addresses are stored in the Raft log.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

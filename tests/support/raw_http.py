@@ -1,7 +1,5 @@
 """Sends raw bytes through the real HTTP protocol class to a real member's application, without a socket."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """An HTTP/2 client that gives a test control over frames and flow control, which a gRPC library hides."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Occupies the reader slots of a real LMDB environment."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 

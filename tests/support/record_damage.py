@@ -1,7 +1,5 @@
 """Locates the records in a state file, and damages records of an open state."""
 
-from __future__ import annotations
-
 import mmap
 import struct
 from collections.abc import Iterator

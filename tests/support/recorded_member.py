@@ -1,7 +1,5 @@
 """Runs a random workload on a real member, and keeps its data directory with a ledger of the acknowledged writes."""
 
-from __future__ import annotations
-
 import random
 import shutil
 from collections.abc import Mapping

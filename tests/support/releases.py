@@ -5,8 +5,6 @@ record its data with `tests/golden/releases/record.py`. A test that depends on t
 that release instead of `NEWEST`.
 """
 
-from __future__ import annotations
-
 import os
 import pathlib
 import subprocess

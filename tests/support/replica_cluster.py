@@ -17,8 +17,6 @@ responses, and that no member forwards a write that was forwarded to it. See rul
     cluster.check_outcomes()               # Compares the responses with the committed log.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections import Counter, deque

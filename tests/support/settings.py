@@ -1,7 +1,5 @@
 """Changes a member's settings in tests."""
 
-from __future__ import annotations
-
 from dataclasses import fields, replace
 from typing import Any
 

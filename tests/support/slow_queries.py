@@ -1,7 +1,5 @@
 """Defines a state machine with slow queries, which a test in the same process controls through `control`."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

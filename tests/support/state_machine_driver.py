@@ -1,7 +1,5 @@
 """Drives an environment by hand: makes the entries a log would hold, and applies them. No clock, no Raft."""
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Reads certificates and credentials from files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from oarlock.tls import CertificateInfo, Credentials, TlsFiles, build_credentials, certificate_infos, pem, read_pem

@@ -1,7 +1,5 @@
 """Members without a core, for tests of peers/: each a Transport on a real server, in one process."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

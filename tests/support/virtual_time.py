@@ -1,7 +1,5 @@
 """Runs asyncio code that does no real I/O without waiting for its timers."""
 
-from __future__ import annotations
-
 import asyncio
 import selectors
 from collections.abc import Coroutine

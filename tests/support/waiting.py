@@ -1,7 +1,5 @@
 """Polls a condition in real time. Harnesses bind their own timeout and interval with `functools.partial`."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import time
@@ -12,7 +10,7 @@ T = TypeVar("T")
 Description = str | Callable[[], object]
 
 
-def wait_until(
+def wait_until[T](
     condition: Callable[[], T],
     description: Description = "",
     *,

@@ -1,7 +1,5 @@
 """Makes certificates as other issuers do: with any kind of key, any extensions, and without key identifiers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import Any

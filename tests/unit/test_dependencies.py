@@ -1,7 +1,5 @@
 """Checks that pyproject.toml declares every package that Oarlock imports, even if another dependency installs it."""
 
-from __future__ import annotations
-
 import ast
 import sys
 import tomllib
@@ -15,8 +13,7 @@ from packaging.utils import canonicalize_name
 ROOT = Path(__file__).parents[2]
 
 OWN = {"oarlock", "oarlock_operator", "oarlock_kubectl"}
-STANDARD = sys.stdlib_module_names | {"annotationlib", "compression"}  # Python 3.14 added these two modules.
-DISTRIBUTIONS = {"backports": "backports-zstd", "google": "protobuf", "yaml": "pyyaml"}
+DISTRIBUTIONS = {"google": "protobuf", "yaml": "pyyaml"}
 
 
 def imported_packages(node: ast.AST) -> Iterator[str]:
@@ -45,7 +42,7 @@ def test_imported_packages_are_declared(directory: str, extras: list[str]) -> No
     importers = {
         canonicalize_name(DISTRIBUTIONS.get(name, name)): path
         for path in (ROOT / directory).rglob("*.py")
-        for name in set(imported_packages(ast.parse(path.read_text()))) - STANDARD - OWN
+        for name in set(imported_packages(ast.parse(path.read_text()))) - sys.stdlib_module_names - OWN
     }
     assert "pydantic" in importers
     assert {name: path for name, path in importers.items() if name not in declared} == {}

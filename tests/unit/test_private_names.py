@@ -4,8 +4,6 @@ Most of these changes would raise no error: an override would never be called, o
 Run this file before you raise the upper bound of one of these packages in pyproject.toml.
 """
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import gzip

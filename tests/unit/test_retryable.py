@@ -3,8 +3,6 @@
 The check reads the sources, because many of these errors need a race or a full disk to occur.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -8,8 +8,6 @@ wheel from PyPI; the names and references in them are made relative, so that nob
 is kept in ~/.cache/oarlock by content.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import subprocess

@@ -11,8 +11,6 @@ Everything that the page of tests names in backticks must exist. A token with `:
 `.py` is a file.
 """
 
-from __future__ import annotations
-
 import ast
 import fnmatch
 import functools

@@ -4,8 +4,6 @@
 Such a test is in tests/chaos/limits, and names the first cell of each row that it tests: `@pytest.mark.limit("Key")`.
 """
 
-from __future__ import annotations
-
 import ast
 import pathlib
 import sys

@@ -4,8 +4,6 @@
 `make lock` writes them anew. This check needs no network.
 """
 
-from __future__ import annotations
-
 import pathlib
 import re
 import sys

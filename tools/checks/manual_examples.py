@@ -4,8 +4,6 @@ Each block becomes a module in build/manual-examples. A block that continues an 
 has introduced, from `CONTEXTS`.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

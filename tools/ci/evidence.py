@@ -4,8 +4,6 @@ Run as a script, it prints the age of each result. Writing a result leaves the o
 neither git nor the named commits, so it also works in a source archive or a shallow clone.
 """
 
-from __future__ import annotations
-
 import datetime
 import hashlib
 import pathlib
@@ -87,7 +85,7 @@ def git(*arguments: str) -> str | None:
     """Returns Git's output, or None if the command fails or Git is not installed."""
     try:
         return subprocess.run(["git", *arguments], cwd=ROOT, check=True, capture_output=True, text=True).stdout.strip()
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return None
 
 

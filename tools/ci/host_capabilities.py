@@ -4,8 +4,6 @@
 * This module installs and builds nothing.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import shutil
@@ -42,6 +40,16 @@ def go() -> None:
     done = subprocess.run(["go", "list", "-m"], cwd=KUBERNETES, env=own, capture_output=True, text=True)
     if done.returncode:
         raise CannotRun(f"needs a newer Go, to compile Kubernetes: {done.stderr.strip()}")
+
+
+def node() -> None:
+    if not (shutil.which("node") and shutil.which("npm")):
+        raise CannotRun("needs Node.js 26 or newer, with npm")
+
+
+def micromamba() -> None:
+    if not shutil.which("micromamba"):
+        raise CannotRun("needs micromamba in root's PATH, to install Python in the base image")
 
 
 @functools.cache

@@ -5,8 +5,6 @@ continues with the remaining scenarios, in any clone. A result names a commit, s
 tests/README.md describes the options.
 """
 
-from __future__ import annotations
-
 import argparse
 import datetime
 import json
@@ -97,7 +95,7 @@ E2E = {  # These are pytest's arguments for each scenario. Each scenario gets it
 POWER_CUTS = "tests/simulation/test_power_cuts.py"  # The part `chaos` runs this file.
 # The part `tiers` runs these tiers completely. Each of the other tiers has its own part, or no long tests.
 COMPLETE_TIERS = (
-    *("unit", "unit-3.13", "property", "simulation", "integration"),
+    *("unit", "property", "simulation", "integration"),
     *("operator", "charts", "console", "apiserver"),
 )
 SOAK_HOURS = 1.0
@@ -269,9 +267,7 @@ def pytest(part: str, name: str, *arguments: str, **environment: str) -> Result:
 def complete_tier(tier: tiers.Tier) -> Result:
     """Runs a tier at the level `long`. A skipped test is a failure."""
     options = (*tier.options, "--level=long", f"--ignore={POWER_CUTS}")
-    result = runner.run(
-        replace(tier, paths=tier.long_paths or tier.paths, options=options, cpu_bound=False, limit_minutes=120)
-    )
+    result = runner.run(replace(tier, options=options, cpu_bound=False, limit_minutes=120))
     runner.print_result(result)
     passed = result.state == "ran" and not result.skipped
     failure = {} if passed else {"failure": next(iter((*result.failures, *result.skips)), result.why)}

@@ -6,8 +6,6 @@
 * A part has passed only if each of its scenarios has a result, and all of them have passed.
 """
 
-from __future__ import annotations
-
 import json
 import statistics
 from collections import Counter

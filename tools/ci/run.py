@@ -14,8 +14,6 @@
 The logs are in build/test-logs/TIER.log.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -4,10 +4,7 @@ A tier's requirements (Debian packages, a compiled Kubernetes, images) are prepa
 tier passes paths to pytest, and therefore runs at the level `ci` (see tests/support/levels.py).
 """
 
-from __future__ import annotations
-
 import contextlib
-import hashlib
 import os
 import pathlib
 import shlex
@@ -18,7 +15,6 @@ import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from tools.cache import CACHE
 from tools.ci import host_capabilities
 from tools.ci.host_capabilities import CannotRun
 from tools.versions import NEXT_VERSION
@@ -53,7 +49,6 @@ class Tier:
     name: str
     minutes: float  # on two cores, once everything is prepared
     paths: tuple[str, ...]
-    long_paths: tuple[str, ...] = ()  # If given, the long tests run these paths instead.
     cpu_bound: bool = False  # A CPU-bound tier rarely waits, so it runs in parallel with the others.
     options: tuple[str, ...] = ()
     command: Callable[[list[str]], list[str]] = pytest  # It turns pytest's arguments into the command to run.
@@ -125,9 +120,8 @@ def s3_server() -> None:
 
 
 def npm_packages(directory: str) -> None:
-    """Installs the npm packages that are locked in this directory. A host without Node.js gets Debian's."""
-    if not (shutil.which("node") and shutil.which("npm")):
-        install(("nodejs", "npm"))
+    """Installs the npm packages that are locked in this directory."""
+    host_capabilities.node()
     prepare(PYTHON, "-m", "tools.programs.npm", directory)
 
 
@@ -187,59 +181,10 @@ def next_images() -> None:
         prepare(PYTHON, "tools/images/build.py", target, "--version", NEXT_VERSION)
 
 
-# -- Python 3.13, from the host or from a Debian root file system ------------------------------------------------------
-
-
-def debian_root() -> bool:
-    """Returns True if the host has no usable Python 3.13, so that it must come from a Debian root file system."""
-    found = shutil.which("python3.13")
-    return not found or bool(subprocess.run([found, "-c", "import venv, ensurepip"], capture_output=True).returncode)
-
-
-def python313_obtainable() -> None:
-    if debian_root():
-        try:
-            host_capabilities.isolation()
-            host_capabilities.missing_packages(("debootstrap",))
-        except CannotRun as why:
-            raise CannotRun(f"the host has no Python 3.13 with venv, and cannot install it: {why}") from None
-
-
-def python313() -> None:
-    """Creates a Python 3.13 virtual environment with the tests' dependencies at `venv313()`."""
-    if debian_root():
-        install(("debootstrap",))
-        prepare(PYTHON, "tools/images/build.py", "base")
-    prepare(*in_313("bash", "tools/images/venv313.sh", venv313()))
-
-
-def venv313() -> pathlib.Path:
-    key = hashlib.sha256((ROOT / "requirements/dev.txt").read_bytes()).hexdigest()[:16]
-    return CACHE / f"venv313-{key}"
-
-
-def in_313(*command: object) -> list[str]:
-    """Wraps a command so that it runs in an environment that has Python 3.13."""
-    arguments = [str(c) for c in command]
-    if not debian_root():
-        return arguments
-    base = subprocess.run(
-        [PYTHON, "tools/images/build.py", "base"], cwd=ROOT, check=True, capture_output=True, text=True
-    )
-    return ["bash", "tools/images/in_base.sh", base.stdout.strip(), str(ROOT), str(CACHE), *arguments]
-
-
 def benchmarks() -> None:
-    """Prepares Python 3.13, PySyncObj, etcd and its Python clients."""
-    python313()
+    """Prepares PySyncObj, etcd and its Python clients."""
     prepare(PYTHON, "-m", "benchmarks.harness.baseline_packages")
     prepare(PYTHON, "-m", "benchmarks.programs")
-
-
-def python_313() -> list[str]:
-    """Returns the command that runs Python 3.13 on this checkout. It can access the project and the cache, not /tmp."""
-    sources = f"PYTHONPATH={ROOT}/node:{ROOT}/operator"  # All checkouts share the environment, so it has no sources.
-    return in_313("env", "-u", "PYTHONDONTWRITEBYTECODE", sources, venv313() / "bin/python")
 
 
 # -- the tiers ---------------------------------------------------------------------------------------------------------
@@ -261,14 +206,11 @@ def make_test(arguments: list[str]) -> list[str]:
     return ["env", *variables, "make", "test"]
 
 
-def pytest_313(arguments: list[str]) -> list[str]:
-    return [*python_313(), "-m", "pytest", "-p", "no:cacheprovider", *arguments]
-
-
 PARALLEL = ("-n", CORES, "--dist", "worksteal")  # tests of one process each, on all cores
 WAITING = ("-n", str(int(CORES) * 3 // 2), "--dist", "worksteal")  # tests that wait for half of their time
 COMPILE_NOTICE = "up to 25 min more, to compile a Kubernetes"
 ISOLATED = (host_capabilities.root, host_capabilities.isolation)
+CONTAINERS = (*ISOLATED, host_capabilities.cgroups, host_capabilities.micromamba)
 TIERS = (
     Tier("check", 1.5, ("tools/check.py",), cpu_bound=True, command=check),
     Tier("quick", 2.5, (), command=make_test),
@@ -284,19 +226,6 @@ TIERS = (
         preparations=(proxies_and_etcdctl, s3_server, azurite, valgrind),
     ),
     Tier("operator", 4, ("tests/operator",), cpu_bound=True, options=PARALLEL),
-    Tier(
-        name="unit-3.13",
-        minutes=1,
-        paths=(
-            *("tests/golden", "tests/unit/codec", "tests/unit/typed", "tests/unit/test_private_names.py"),
-            "tests/unit/service/machines/test_slow_queries.py",
-        ),
-        long_paths=("tests/golden", "tests/unit"),
-        options=PARALLEL,
-        command=pytest_313,
-        requirements=(python313_obtainable,),
-        preparations=(python313,),
-    ),
     Tier(
         name="charts",
         minutes=3.5,
@@ -345,7 +274,7 @@ TIERS = (
         paths=("tests/e2e",),
         options=("-s",),
         packages=(*E2E, *BROWSER),  # `make test-long PART=e2e` prepares this tier for all scenarios.
-        requirements=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
+        requirements=(*CONTAINERS, host_capabilities.go),
         preparations=(kubernetes, images, restart_workload),
         first_time=COMPILE_NOTICE,
     ),
@@ -364,7 +293,7 @@ DEPLOYMENT = Tier(  # Only the long tests run it.
     minutes=15,
     paths=("tests/deployment/docker.py", "tests/deployment/systemd.py"),
     packages=("debootstrap", "prometheus"),
-    requirements=(*ISOLATED, host_capabilities.cgroups),
+    requirements=CONTAINERS,
     preparations=(sandbox_root,),
 )
 KUBERNETES_STORE = Tier(  # Only the long tests run it.
@@ -372,7 +301,7 @@ KUBERNETES_STORE = Tier(  # Only the long tests run it.
     minutes=105,
     paths=("tests/etcd/kubernetes",),
     packages=E2E,
-    requirements=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
+    requirements=(*CONTAINERS, host_capabilities.go),
     preparations=(kubernetes, images, etcd_programs, kubernetes_integration_tests),
     first_time=COMPILE_NOTICE,
 )

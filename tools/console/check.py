@@ -1,7 +1,5 @@
 """Lints and type-checks the console's files. With `--write`, it also formats them and applies safe fixes."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fills a store with 50,000 keys that resemble those of Kubernetes. 100 Helm secrets hold about 60% of the bytes."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

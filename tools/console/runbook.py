@@ -4,8 +4,6 @@ The console shows these sections itself, because it loads nothing from other hos
 access. The result is data that the page turns into elements, never HTML.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 To take only some of them, name their scenes, as in `python -m tools.console.screenshots usage`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import pathlib

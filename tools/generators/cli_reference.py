@@ -1,7 +1,5 @@
 """Generates the reference pages of `oarlock` and `kubectl raft` from the commands' own help texts."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

@@ -3,8 +3,6 @@
 They are values.schema.json, and the member settings between the markers in values.yaml.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import textwrap

@@ -1,7 +1,5 @@
 """Generates the tables of error codes in docs/reference/errors.md from `oarlock.cluster.error_codes`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Builds the pieces of Markdown that the generated pages of the manual share."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 

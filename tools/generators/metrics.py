@@ -1,7 +1,5 @@
 """Generates docs/reference/metrics.md, and the table in docs/reference/etcd.md, from the declared metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any
 

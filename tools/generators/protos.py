@@ -3,8 +3,6 @@
 The stubs do not come from protoc, because its stubs fail strict mypy and change with its version.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

@@ -3,8 +3,6 @@
 A public class, function or method without a docstring is an error, so the page is complete.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
 import re

@@ -7,8 +7,6 @@ Only the text between markers like these is replaced. The rest of the page is wr
 <!-- end -->
 """
 
-from __future__ import annotations
-
 import re
 import textwrap
 from pathlib import Path

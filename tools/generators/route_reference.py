@@ -1,7 +1,5 @@
 """Generates the tables of routes in docs/reference/http-api.md from the declarations of the routes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from types import SimpleNamespace
 from typing import cast

@@ -6,8 +6,6 @@ The comment above a value is its description. If a map has a comment and its ent
 documented as a single value.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

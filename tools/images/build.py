@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Builds the project's own Dockerfile without a registry, and keeps what it built by content.
 
-Needs root, buildah and debootstrap.
+Needs root, buildah, debootstrap and micromamba.
 
-    build.py base               prints a directory: Debian trixie with Python 3.13, venv and pip
+    build.py base               prints a directory: Debian trixie with Python 3.15, venv and pip
     build.py node|operator [NAME] [--version V]   prints an OCI archive of that target, to be loaded under NAME;
                                                   V: the same program, with one layer more in which it reports V
 
@@ -11,8 +11,6 @@ Rules: nothing is built twice from the same content; a cache entry is complete o
 a build needs of this machine to reach its package index (CA certificates, pip's configuration) is mounted, never
 copied in.
 """
-
-from __future__ import annotations
 
 import argparse
 import fcntl
@@ -29,7 +27,7 @@ from contextlib import contextmanager
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT)]
 
-from tools.cache import CACHE  # noqa: E402
+from tools.cache import CACHE, made_once  # noqa: E402
 from tools.versions import VERSION  # noqa: E402
 
 # A store of our own: a person's images stay apart from ours, and `make kube-clean` can remove it whole.
@@ -37,6 +35,7 @@ STORE = CACHE / "containers"
 BUILDAH = ("buildah", "--root", STORE / "images", "--runroot", STORE / "run")
 SUITE = "trixie"
 PACKAGES = "python3,python3-venv,python3-pip,ca-certificates"
+PYTHON, PYTHON_PREFIX = "python=3.15", "/opt/python"  # Debian has only an older Python, so conda-forge supplies it.
 UNNEEDED = ("var/cache/apt", "var/lib/apt/lists", "usr/share/doc", "usr/share/man", "usr/share/locale", "var/log")
 KEPT_LAYERS = 100  # of earlier builds, so that the packages are not installed again
 NAMES = {target: f"localhost/oarlock/{target}:{VERSION}" for target in ("node", "operator")}
@@ -74,13 +73,13 @@ def build_lock() -> Iterator[None]:
         yield
 
 
-def base_key() -> str:
-    return hashlib.sha256(f"{SUITE} {PACKAGES} {UNNEEDED}".encode()).hexdigest()[:16]
+def short_hash(*parts: object) -> str:
+    return hashlib.sha256(" ".join(map(str, parts)).encode()).hexdigest()[:16]
 
 
-def base_directory() -> pathlib.Path:
-    """A root file system of Debian `SUITE`; about half a minute the first time."""
-    output = CACHE / f"{SUITE}-{base_key()}"
+def debian_directory() -> pathlib.Path:
+    """Returns a root file system of Debian `SUITE`. Its Python 3.13 is the one in the images of 0.7.0 and earlier."""
+    output = CACHE / f"{SUITE}-{short_hash(SUITE, PACKAGES, UNNEEDED)}"
     if not output.exists():
         partial = output.with_suffix(".partial")
         shutil.rmtree(partial, ignore_errors=True)
@@ -95,13 +94,27 @@ def base_directory() -> pathlib.Path:
     return output
 
 
-def base_image() -> str:
-    """The name, in buildah's storage, of an image of `base_directory()`."""
-    name = f"localhost/oarlock-base:{base_key()}"
+def base_directory() -> pathlib.Path:
+    """Returns a root file system that, like the official Python image, has the current Python in /usr/local/bin."""
+    debian = debian_directory()
+    output = CACHE / f"{SUITE}-{short_hash(debian.name, PYTHON, PYTHON_PREFIX)}"
+    with made_once(output) as partial:
+        if partial:
+            run("cp", "-aT", debian, partial)
+            place = ("--prefix", f"{partial}{PYTHON_PREFIX}", "--relocate-prefix", PYTHON_PREFIX, "--always-copy")
+            run("micromamba", "create", "--quiet", "--yes", "--no-pyc", *place, "--channel=conda-forge", PYTHON, "pip")
+            for program in ("python3", "python3.15", "pip"):
+                (partial / "usr/local/bin" / program).symlink_to(f"{PYTHON_PREFIX}/bin/{program}")
+    return output
+
+
+def base_image(directory: pathlib.Path) -> str:
+    """The name, in buildah's storage, of an image of this root file system."""
+    name = f"localhost/oarlock-base:{directory.name}"
     if not run(*BUILDAH, "images", "--quiet", "--filter", f"reference={name}"):
         container = run(*BUILDAH, "from", "scratch")
         try:
-            run(*BUILDAH, "copy", "--quiet", container, base_directory(), "/")
+            run(*BUILDAH, "copy", "--quiet", container, directory, "/")
             run(*BUILDAH, "commit", "--quiet", container, name)
         finally:
             run(*BUILDAH, "rm", container)
@@ -113,7 +126,7 @@ def archive_with_version(target: str, version: str, name: str | None = None) -> 
     name = name or f"{NAMES[target].rpartition(':')[0]}:{version}"
     of = archive(target)
     with build_lock():
-        key = hashlib.sha256(f"{of.name} {name} {version}".encode()).hexdigest()[:16]
+        key = short_hash(of.name, name, version)
         output = CACHE / f"image-{target}-next-{key}.tar"
         if not output.exists():
             container = run(*BUILDAH, "from", "--pull-never", f"oci-archive:{of}")
@@ -136,7 +149,7 @@ def user_archive(directory: pathlib.Path, name: str) -> pathlib.Path:
     with build_lock():
         base = run(*BUILDAH, "pull", "--quiet", f"oci-archive:{of}")
         run(*BUILDAH, "tag", base, NAMES["node"])
-        tag = f"localhost/oarlock-user:{hashlib.sha256(name.encode()).hexdigest()[:16]}"
+        tag = f"localhost/oarlock-user:{short_hash(name)}"
         try:
             run(*BUILDAH, "bud", "--quiet", "--isolation=chroot", "--pull-never", f"--tag={tag}", directory)
             run(*BUILDAH, "push", "--quiet", tag, f"oci-archive:{output}:{name}")
@@ -177,13 +190,14 @@ def prune_archives(pattern: str) -> None:
 
 
 def archive(target: str, name: str | None = None, root: pathlib.Path = ROOT) -> pathlib.Path:
-    """An OCI archive of the Dockerfile's `target`, holding the image under `name`. `root`: other sources than these."""
+    """An OCI archive of the Dockerfile's `target`, holding the image under `name`. `root`: an earlier release."""
     name, kind = name or NAMES[target], target if root == ROOT else f"{target}-other"
     with build_lock():
-        key = hashlib.sha256(f"{base_key()} {content_key(SOURCES, root)} {target} {name}".encode()).hexdigest()[:16]
+        directory = base_directory() if root == ROOT else debian_directory()
+        key = short_hash(directory.name, content_key(SOURCES, root), target, name)
         output = CACHE / f"image-{kind}-{key}.tar"
         if not output.exists():
-            base = base_image()
+            base = base_image(directory)
             mounts = [f"--volume={p}:{p}:ro" for p in ("/etc/ssl/certs", "/etc/pip.conf") if pathlib.Path(p).exists()]
             tag = f"localhost/oarlock-build-{target}:{key}"
             options = ["--quiet", "--layers", "--isolation=chroot", "--pull-never", f"--build-arg=BASE={base}", *mounts]

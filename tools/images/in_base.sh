@@ -11,5 +11,5 @@ for d in /proc /sys /dev "$project" "$cache" /etc/ssl/certs; do
 done
 for f in /etc/pip.conf /etc/resolv.conf /etc/hosts; do if [ -e $f ]; then cat $f >$t/root$f; fi; done
 cd /
-exec chroot $t/root env -C "$project" PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/tmp PYTHONDONTWRITEBYTECODE=1 "$@"
+exec chroot $t/root env -C "$project" PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/tmp PYTHONDONTWRITEBYTECODE=1 "$@"
 ' in_base "$@"

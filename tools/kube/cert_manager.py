@@ -5,8 +5,6 @@
 The build shares Go's caches with build.sh, and its result is cached by content.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -7,8 +7,6 @@ Rules: standard library only, so that it can speak before anything is installed.
 of ours runs or is built. Debian packages are removed by apt alone, which lists them and asks.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import shutil

@@ -3,8 +3,6 @@
 All addresses are private, and host.sh makes their ranges unreachable outside the bridge.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Provides the oldest Kubernetes that the charts accept, from conda-forge."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`make kube`: the tests' Kubernetes for a person, with the operator installed, until Ctrl-C."""
 
-from __future__ import annotations
-
 import argparse
 import pathlib
 import signal

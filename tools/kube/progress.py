@@ -6,8 +6,6 @@
 Standard library only.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -4,8 +4,6 @@ A program that is started here belongs to the node's PID namespace, so it ends w
 STATE/node-0/log/NAME.log.
 """
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import signal

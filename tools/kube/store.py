@@ -4,8 +4,6 @@ The members run from this checkout. They listen on loopback addresses in the nod
 their client and peer ports, and require a client certificate.
 """
 
-from __future__ import annotations
-
 import datetime
 import json
 import pathlib

@@ -1,7 +1,5 @@
 """Runs the programs of `make dashboard` and `make kind`, which need only Python's standard library."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -6,8 +6,6 @@
 * The command succeeds only if every member confirms a quorum, and Prometheus and Grafana respond.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import stat

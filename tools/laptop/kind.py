@@ -4,8 +4,6 @@
 * Helm gets image tags that derive from the image IDs, so a repeated run restarts Pods only if the code has changed.
 """
 
-from __future__ import annotations
-
 import argparse
 import shlex
 from collections.abc import Sequence

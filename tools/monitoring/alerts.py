@@ -14,8 +14,6 @@ docs/reference/alerts.md from this module. The runbook has a section with instru
   the alert.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

@@ -5,8 +5,6 @@
 * Terms are compared only within one cluster ID, because a restored or re-created cluster starts at an unrelated term.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 ID = "raft_cluster_id"

@@ -1,7 +1,5 @@
 """Installs programs from conda-forge into the cache. The installation needs micromamba."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

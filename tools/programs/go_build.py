@@ -4,8 +4,6 @@ The builds share the Go caches of tools/kube/build.sh, and `FLAGS` are its flags
 module and its dependencies have the same versions as in tools/kube/server/go.mod.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

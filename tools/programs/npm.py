@@ -1,7 +1,5 @@
 """Installs the npm packages of a package-lock.json into the cache: python -m tools.programs.npm DIRECTORY."""
 
-from __future__ import annotations
-
 import hashlib
 import pathlib
 import shutil

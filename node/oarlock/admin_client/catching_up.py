@@ -13,8 +13,6 @@ Details of safety rule 13 (unique peer URLs and promotion):
   be intact, unless the leaving voter is damaged itself.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

@@ -5,8 +5,6 @@ rejects the change and appends nothing to the log. The client then reads the con
 with an unknown outcome is not retried. The user can read the configuration to find out whether that change was applied.
 """
 
-from __future__ import annotations
-
 import ssl
 import time
 from collections import Counter

@@ -3,8 +3,6 @@
 Every step is best effort, because a member that is down, damaged or blocked must still be removable.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterator

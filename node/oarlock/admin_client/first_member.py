@@ -10,8 +10,6 @@ Details of safety rule 16 (cluster ID binding):
   (`runtime/bootstrap_guard.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from oarlock.cluster.remedies import START_EMPTY

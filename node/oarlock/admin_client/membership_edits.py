@@ -1,7 +1,5 @@
 """Computes the desired configuration for each kind of membership change. This module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from oarlock.errors import CallError

@@ -6,8 +6,6 @@
   that, and also without a leader, so that their clients learn that they had no effect.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Set
 from typing import Final

@@ -5,8 +5,6 @@ application, which uses no framework. etcd's JSON gateway, the health endpoints 
 applications. FastAPI serves the remaining routes and the documentation (see `client_routes`).
 """
 
-from __future__ import annotations
-
 from oarlock.api.admin.status import client_status_response
 from oarlock.api.counters import OTHER, HttpCounts
 from oarlock.api.etcd.adapter import EtcdAdapter

@@ -3,8 +3,6 @@
 The documentation also covers the raw ASGI routes, which the package `openapi` describes.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from functools import partial

@@ -4,8 +4,6 @@ A route is a method and a path template from a fixed list, so clients cannot cre
 safety rule 33 (bounded resources).
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@
 `option` is also an option of that command.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from oarlock.cluster.request_limits import (

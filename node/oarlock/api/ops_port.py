@@ -9,8 +9,6 @@ etcd's probes work as on the client port. No probe below `/healthz` has side eff
 * The liveness probe always succeeds, because any response proves that the event loop is running.
 """
 
-from __future__ import annotations
-
 from time import perf_counter
 
 from oarlock.api.counters import OTHER, HttpCounts

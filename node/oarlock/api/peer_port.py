@@ -5,8 +5,6 @@
   FastAPI. A busy member needs seconds to load FastAPI, and the operator would mistake that delay for a lost quorum.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from typing import Final

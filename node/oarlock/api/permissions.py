@@ -1,7 +1,5 @@
 """Serves `GET /v1/permissions`, which tells a client what its own token allows."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import UNSET, Struct, UnsetType

@@ -4,8 +4,6 @@
 * No operation of a `Call` raises an exception, and all of them do nothing once the call has ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple, Protocol

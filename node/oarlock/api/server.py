@@ -5,8 +5,6 @@
   the startup probe succeed while the log is still being replayed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable, Sequence

@@ -9,8 +9,6 @@ copies of the listening sockets. An embedded member has no stand-in. See safety 
   Unless the others are known to work, that starts only after `WAIT_SECONDS`, so that a brief stall fails no client.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc
@@ -18,7 +16,7 @@ import os
 import socket
 import threading
 from collections.abc import Awaitable, Callable, Iterator, Set
-from typing import Final, TypeAlias
+from typing import Final
 
 from pydantic import ValidationError
 
@@ -44,7 +42,7 @@ POLL_SECONDS: Final = 0.05
 REASON: Final = "its disk hangs or its file system is frozen, which blocks all of its work"
 _HEADERS: Final = [NO_STORE, (b"connection", b"close")]  # The next request may find the member working again.
 
-Serve: TypeAlias = Callable[[App, App], Awaitable[Callable[[], Awaitable[None]]]]
+type Serve = Callable[[App, App], Awaitable[Callable[[], Awaitable[None]]]]
 """Serves two applications on the peer port and on the metrics port, and returns the function that stops them."""
 
 

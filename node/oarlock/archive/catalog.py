@@ -1,7 +1,5 @@
 """Derives the restorable ranges and the gaps from the names in an archive. This module is pure."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence

@@ -5,8 +5,6 @@ Details of safety rule 54 (archives):
 * File errors are recorded outside the encryption library, which discards some.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, BinaryIO, TypeVar
 

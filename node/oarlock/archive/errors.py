@@ -1,7 +1,5 @@
 """Defines the errors of an archive. Their messages are shown to the user."""
 
-from __future__ import annotations
-
 
 class ArchiveError(Exception):
     """An operation on an archive cannot be completed."""

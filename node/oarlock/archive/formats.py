@@ -4,11 +4,10 @@ An object is a Zstandard frame, optionally encrypted with age. The frame holds a
 as a MessagePack map. Content is used only if it matches the digest in the object's name.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 from collections.abc import Callable, Sequence
+from compression import zstd
 from typing import Any, BinaryIO
 
 import msgspec
@@ -18,7 +17,6 @@ from oarlock.archive.errors import ArchiveError, Unusable
 from oarlock.archive.names import DIGEST_CHARACTERS, ChunkName
 from oarlock.peers.log_page import EntryId
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.storage.compressed import zstd
 
 FORMAT = 1
 PIECE_BYTES = 1 << 20
@@ -74,7 +72,7 @@ def decompress(source: BinaryIO, write: Callable[[bytes], object], expected_dige
             while piece := frame.read(PIECE_BYTES):
                 digest.update(piece)
                 write(piece)
-    except (zstd.ZstdError, EOFError):
+    except zstd.ZstdError, EOFError:
         raise Unusable("it is damaged or truncated") from None
     if digest.hexdigest()[:DIGEST_CHARACTERS] != expected_digest:
         raise Unusable("its content does not match the digest in its name")
@@ -91,7 +89,7 @@ class ContentDigest:
             while not self._is_damaged and (part or not (self._frame.needs_input or self._frame.eof)):
                 self._digest.update(self._frame.decompress(part, PIECE_BYTES))
                 part = b""
-        except (zstd.ZstdError, EOFError):
+        except zstd.ZstdError, EOFError:
             self._is_damaged = True
 
     def hexdigest(self) -> str:

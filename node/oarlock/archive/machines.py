@@ -1,7 +1,5 @@
 """Selects the state machine that can read and replay a base without any user code."""
 
-from __future__ import annotations
-
 from oarlock.kv import KvMachine
 from oarlock.machine.interface import StateMachine
 from oarlock.typed.replay import ReplayMachine

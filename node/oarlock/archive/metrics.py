@@ -1,7 +1,5 @@
 """Declares the metrics of an archiver."""
 
-from __future__ import annotations
-
 from oarlock.archive.writing.state import ArchiverState
 from oarlock.base.metric_declarations import Metric
 

@@ -16,8 +16,6 @@ Receipts and damage marks are empty. OBJECT is the path of the base or chunk tha
 them, and its objects have no receipts. Expiry marks are also empty, and releases up to 0.7.0 ignore them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable

@@ -6,8 +6,6 @@ Details of safety rule 54 (archives):
   response, an upload succeeds only if the stored bytes are those that were written.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

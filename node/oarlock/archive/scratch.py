@@ -3,8 +3,6 @@
 Such a directory can hold a whole unencrypted store, so a process that restarts repeatedly would fill the disk.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """Serves an archiver's `/livez`, `/status` and `/metrics`. They contain no keys or values."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest

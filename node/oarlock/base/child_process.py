@@ -10,8 +10,6 @@ Invariants:
 * A sandbox that forbids changing the priority does not make a child fail.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

@@ -4,8 +4,6 @@ There is deliberately no default in the home directory, or a command that is mea
 production cluster.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final, NamedTuple

@@ -1,14 +1,12 @@
 """Validates and converts the delays of timers and of `NotYet`."""
 
-from __future__ import annotations
-
 import math
 from datetime import datetime, timedelta
-from typing import Final, TypeAlias
+from typing import Final
 
 MAX_SECONDS: Final = 1000 * 365 * 86400.0
 
-Delay: TypeAlias = float | timedelta | datetime
+type Delay = float | timedelta | datetime
 """A number of seconds, a duration, or the time at which the delay ends."""
 
 

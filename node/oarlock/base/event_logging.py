@@ -6,8 +6,6 @@ Events go to structlog if the program has configured it. Otherwise, they go to t
 An embedded member therefore follows the logging configuration of the program that embeds it.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 import traceback

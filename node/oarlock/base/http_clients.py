@@ -5,8 +5,6 @@ garbage collector runs. The collector counts objects instead of bytes, and an ap
 program that reads large pages would therefore keep hundreds of them, or all of them.
 """
 
-from __future__ import annotations
-
 import sys
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Finds the memory limit of the process's container or systemd unit, with either version of Linux's cgroups."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -5,12 +5,10 @@
 * Metrics may be added, but their names and meanings never change, because dashboards and alerts depend on them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, fields
 from enum import StrEnum
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Literal, TypeVar
 
 T = TypeVar("T")
 Source = TypeVar("Source")
@@ -38,7 +36,7 @@ class Section(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Metric(Generic[Source]):
+class Metric[Source]:
     """The declaration of a metric.
 
     The value of a metric is a number or a `Histogram`. If the metric has labels, the value is a mapping with one item
@@ -54,7 +52,7 @@ class Metric(Generic[Source]):
     read: Callable[[Source], object] = lambda _: None  # Returns the value of a metric that is declared in a table.
 
 
-def metric_field(
+def metric_field[T](
     initial: Callable[[], T],
     section: Section,
     name: str,

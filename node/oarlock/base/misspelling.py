@@ -1,7 +1,5 @@
 """Recognizes an environment variable whose name is almost that of a setting."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Collection
 from itertools import takewhile
@@ -26,5 +24,5 @@ def _is_within(edits: int, one: str, other: str) -> bool:
     """Returns True if the Levenshtein distance of two strings is at most `edits`."""
     if one == other or not edits or abs(len(one) - len(other)) > edits:
         return one == other
-    same = sum(takewhile(bool, map(operator.eq, one, other)))  # the length of the common prefix
+    same = sum(takewhile(bool, map(operator.eq, one, other, strict=False)))  # the length of the common prefix
     return any(_is_within(edits - 1, one[same + a :], other[same + b :]) for a, b in ((1, 1), (1, 0), (0, 1)))

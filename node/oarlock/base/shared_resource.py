@@ -8,20 +8,18 @@ would give its number to the next file or socket, and the thread would read or w
   never waits for a thread.
 """
 
-from __future__ import annotations
-
 import errno
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
-from typing import Generic, Self, TypeVar, TypeVarTuple, Unpack
+from typing import Self, TypeVar, TypeVarTuple, Unpack
 
 R = TypeVar("R")
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 
-class SharedResource(Generic[R]):
+class SharedResource[R]:
     """Enters the context manager that `opener` returns. `async with` does that in a thread, and `with` directly."""
 
     _resource: R

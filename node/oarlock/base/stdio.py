@@ -11,8 +11,6 @@ Invariants:
 * Untrusted text, such as a key or an error message, is escaped so that it cannot move the cursor or forge a log line.
 """
 
-from __future__ import annotations
-
 import atexit
 import io
 import os

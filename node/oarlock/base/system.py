@@ -9,8 +9,6 @@
   safety rule 5 (disk failures and full disks).
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl
@@ -263,7 +261,7 @@ def transferred_bytes() -> tuple[int, int] | None:
     try:
         counters = dict(line.split(": ") for line in Path("/proc/self/io").read_text().splitlines())
         return int(counters["read_bytes"]), int(counters["wchar"])
-    except (OSError, KeyError, ValueError):
+    except OSError, KeyError, ValueError:
         return None
 
 
@@ -365,7 +363,7 @@ def silence_of_closed_socket(connection: socket.socket) -> float | None:
     try:
         info = connection.getsockopt(socket.IPPROTO_TCP, option, _TCP_INFO.size)
         state, sent_ms, received_ms = _TCP_INFO.unpack(info)
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return None
     return {_TCP_CLOSE: math.inf, _TCP_CLOSE_WAIT: min(sent_ms, received_ms) / 1000}.get(state)
 
@@ -383,7 +381,7 @@ def raise_open_file_limit(goal: int) -> int:
     while goal > soft:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (goal, hard))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             goal //= 2  # macOS reports an unlimited hard limit, but rejects values above kern.maxfilesperproc.
         else:
             return goal
@@ -438,22 +436,6 @@ def raise_in_thread(thread_id: int, exception: type[BaseException]) -> None:
         ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread_id), ctypes.py_object(exception))
 
 
-def remote_tracer() -> Callable[[object], object]:
-    """Returns a function with which another thread can start to trace the current thread, on Python 3.11.
-
-    Each trace event then calls `__bool__` of that function's argument, which must return False or raise. A ctypes
-    callback is not used, because it could not raise. The function does nothing if Python is built without ctypes.
-    """
-    try:
-        from ctypes import PYFUNCTYPE, c_int, c_void_p, cast, py_object, pythonapi
-
-        thread_state = PYFUNCTYPE(c_void_p)(("PyThreadState_Get", pythonapi))()
-        set_trace = PYFUNCTYPE(c_int, c_void_p, c_void_p, py_object)(("_PyEval_SetTrace", pythonapi))
-        return functools.partial(set_trace, thread_state, cast(pythonapi.PyObject_IsTrue, c_void_p))
-    except (ImportError, AttributeError):
-        return lambda _: None
-
-
 @functools.cache
 def _libc_function(name: str) -> Callable[..., int] | None:
     """Looks up a function in the C library.
@@ -464,7 +446,7 @@ def _libc_function(name: str) -> Callable[..., int] | None:
         import ctypes
 
         function: Callable[..., int] = getattr(ctypes.CDLL(None), name)
-    except (ImportError, OSError, AttributeError):
+    except ImportError, OSError, AttributeError:
         return None
     return function
 

@@ -1,7 +1,5 @@
 """Decodes the text that users provide in files, such as tokens, certificates, keys and transactions."""
 
-from __future__ import annotations
-
 
 def decode_text(data: bytes, subject: str) -> str:
     """Decodes UTF-8 with an optional byte order mark.

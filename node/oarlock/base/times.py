@@ -1,7 +1,5 @@
 """Parses times and durations as people type them, and formats times so that they can be typed back. It is pure."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, timedelta
 

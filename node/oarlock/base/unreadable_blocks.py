@@ -10,8 +10,6 @@ Details of safety rule 5 (disk failures and full disks):
   be a temporary failure of the volume, so no file may be given up because of it.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import time

@@ -1,7 +1,5 @@
 """Checks whether the CLI and the Python client can use a URL as an endpoint."""
 
-from __future__ import annotations
-
 import re
 
 import httpx
@@ -15,5 +13,5 @@ def is_base_url(url: str) -> bool:
         parsed = httpx.URL(url)
         parsed.raw_host.decode().encode("idna")  # the resolver rejects empty and overlong labels
         return bool(parsed.host) and (parsed.port is None or 0 < parsed.port < 65536)
-    except (httpx.InvalidURL, UnicodeError):
+    except httpx.InvalidURL, UnicodeError:
         return False

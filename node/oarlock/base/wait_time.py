@@ -1,7 +1,5 @@
 """Validates the wait time that is passed to `waiting()` on a client, an embedded member or a `LocalMember`."""
 
-from __future__ import annotations
-
 
 def checked_wait(seconds: float) -> float:
     """Returns `seconds` if it is a valid wait time (0 or more, or `math.inf`). Raises ValueError otherwise."""

@@ -12,8 +12,6 @@ Invariants:
 * Tokens and passwords are removed from messages, and terminal control characters are escaped.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

@@ -1,7 +1,5 @@
 """Builds the command tree of `oarlock`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from importlib import import_module

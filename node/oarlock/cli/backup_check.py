@@ -10,8 +10,6 @@ Details of safety rule 35 (revision jump):
   receiver has run the same checks.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

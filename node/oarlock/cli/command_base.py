@@ -7,8 +7,6 @@ A connection option can come before or after the name of the command. If it is g
 be the same. For the values of options, see `parameters`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import sys

@@ -14,8 +14,6 @@ docs/use/command-line.md):
 * All requests go to one cluster. They do not follow a restore, because they may depend on earlier responses.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Generator, Iterator, Mapping
 from contextlib import contextmanager
@@ -50,7 +48,7 @@ class _RetryWithNewCredentials(httpx.Auth):
     def __init__(self, endpoints: Endpoints) -> None:
         self._endpoints = endpoints
 
-    def auth_flow(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response, None]:
+    def auth_flow(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response]:
         urls = self._endpoints.urls
         if (yield request).status_code == 401 and self._endpoints.changed_since(urls):
             yield request

@@ -1,7 +1,5 @@
 """Turns the options of a command into a client or an admin client. Every function may raise CommandError."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

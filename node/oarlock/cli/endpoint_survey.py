@@ -3,8 +3,6 @@
 The survey never fails a command, and ignores an endpoint that does not respond in time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -6,8 +6,6 @@ Invariants:
 * A round ends after `--timeout`, even if a DNS lookup or a response never finishes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

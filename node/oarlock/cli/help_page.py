@@ -4,8 +4,6 @@ Typer's own page shows a value after each flag, and its table leaves little spac
 two columns. Its rows are the same records from which the command reference is generated.
 """
 
-from __future__ import annotations
-
 import inspect
 import shutil
 import textwrap

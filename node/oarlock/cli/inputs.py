@@ -5,8 +5,6 @@
   immediately.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import ipaddress

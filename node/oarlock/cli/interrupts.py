@@ -4,8 +4,6 @@ A KeyboardInterrupt during an import would print a traceback. It could also be l
 parent process has chosen to ignore SIGINT, these functions change nothing.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 

@@ -1,7 +1,5 @@
 """Defines the option --keep-revisions, which `oarlock serve` and `oarlock dev` share."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Defines the options that several commands share."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

@@ -4,8 +4,6 @@ The exit code is 0 for success and 2 for a usage error. It is 1 if the request f
 3 if the outcome is unknown. It is 4 if a transaction's comparison was false, and its `else` branch changed keys.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -9,8 +9,6 @@ therefore hold for every command, without further declarations:
 * The help shows no value after a flag. After any other option, it shows a word such as `URL`, `FILE` or `N`.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from enum import Enum

@@ -1,7 +1,5 @@
 """Provides the directory in TMPDIR in which a command saves what it needs to resume after an interruption."""
 
-from __future__ import annotations
-
 import os
 import stat
 import tempfile

@@ -1,7 +1,5 @@
 """Reports the progress of a long step on stderr. A step that finishes quickly prints nothing."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import TypeVar
@@ -26,7 +24,7 @@ def progress_notes(step: str, clock: Callable[[], float] = time.monotonic) -> Ca
     return report
 
 
-def counted(label: str, items: Iterable[T], clock: Callable[[], float] = time.monotonic) -> Iterator[T]:
+def counted[T](label: str, items: Iterable[T], clock: Callable[[], float] = time.monotonic) -> Iterator[T]:
     """Yields the items, and prints how many there have been. Use this function if the total is unknown."""
     next_at = clock() + INTERVAL_SECONDS
     for count, item in enumerate(items, 1):

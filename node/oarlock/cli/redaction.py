@@ -4,8 +4,6 @@ Messages repeat what the user typed. Users sometimes give a token by mistake as 
 extra argument. `output.py` and `command_base.py` therefore pass every message through this module.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

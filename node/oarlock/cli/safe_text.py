@@ -3,8 +3,6 @@
 The output is unambiguous, so two different values never look the same. It contains no terminal control characters.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

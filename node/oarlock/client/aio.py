@@ -1,7 +1,5 @@
 """Defines `AsyncClient`, the asyncio client. It performs the I/O for the requests that `calls.py` describes."""
 
-from __future__ import annotations
-
 import asyncio
 import builtins
 import contextlib
@@ -262,7 +260,7 @@ class AsyncClient:
         current: bool = False,
         previous: bool = False,
         cancel: Cancellation | None = None,
-    ) -> AsyncGenerator[Change, None]:
+    ) -> AsyncGenerator[Change]:
         """Yields every change to `key`, or to the keys that start with `prefix`, until the watch is canceled.
 
         The changes arrive in revision order. No change is skipped or repeated, even if the client has to reconnect to a
@@ -297,14 +295,12 @@ class AsyncClient:
                     yield change
 
     @overload
-    def watch_query(self, query: str, /, **named: Any) -> AsyncGenerator[Any, None]: ...
+    def watch_query(self, query: str, /, **named: Any) -> AsyncGenerator[Any]: ...
     @overload
     def watch_query(
         self, query: Callable[Concatenate[Any, P], T], /, *arguments: P.args, **named: P.kwargs
-    ) -> AsyncGenerator[T, None]: ...
-    def watch_query(
-        self, query: str | Callable[..., Any], /, *arguments: Any, **named: Any
-    ) -> AsyncGenerator[Any, None]:
+    ) -> AsyncGenerator[T]: ...
+    def watch_query(self, query: str | Callable[..., Any], /, *arguments: Any, **named: Any) -> AsyncGenerator[Any]:
         """Yields the current result of a query, and then each new result. The iteration never ends by itself.
 
             async for flag in client.watch_query(Flags.get, "dark-mode"): ...
@@ -322,7 +318,7 @@ class AsyncClient:
         """
         return self._follow(LiveQueryState(self._calls, query, arguments, named))
 
-    async def _follow(self, watch: StreamState[T]) -> AsyncGenerator[T, None]:
+    async def _follow(self, watch: StreamState[T]) -> AsyncGenerator[T]:
         while True:
             try:
                 for change in await self.run(watch.prepare()):
@@ -335,7 +331,7 @@ class AsyncClient:
             else:
                 watch.ended(None)
 
-    async def _stream(self, watch: StreamState[T]) -> AsyncGenerator[T, None]:
+    async def _stream(self, watch: StreamState[T]) -> AsyncGenerator[T]:
         pid, transport, step = os.getpid(), self._pools.create(), watch.request()
         response = pieces = None
         try:

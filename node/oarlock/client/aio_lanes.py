@@ -4,8 +4,6 @@ Calls leave their lane in the loop's next iteration, so the calls of tasks that 
 A lone call runs in its caller's task. A batch runs in a task of its own, so that no caller's cancellation affects it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -4,8 +4,6 @@ The release of a lease or a lock runs in its own task. If the caller's task is c
 the caller waits up to INTERRUPTED_SECONDS for the release before it leaves the block.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -3,8 +3,6 @@
 Each attempt runs in its own asyncio task.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
@@ -21,7 +19,7 @@ from oarlock.client.retries import AttemptResult, AttemptStep, Steps
 T = TypeVar("T")
 
 
-async def perform(
+async def perform[T](
     steps: Steps[T],
     pools: Pools[httpx.AsyncBaseTransport],
     background: set[asyncio.Task[Any]],
@@ -146,7 +144,7 @@ def _drop_closed_loops(pools: Pools[httpx.AsyncBaseTransport]) -> None:
             pools.for_this_process().pop(loop, None)
 
 
-async def cancellable(call: Awaitable[T]) -> T:
+async def cancellable[T](call: Awaitable[T]) -> T:
     """Awaits an httpx call, and makes sure that a cancellation of this task is not lost.
 
     httpx uses anyio, which sometimes cancels the task and then catches its own cancellation. If the caller cancels the

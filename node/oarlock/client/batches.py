@@ -9,8 +9,6 @@
 * A `Batch` holds all its state, so a different task or thread can continue if its sender is interrupted.
 """
 
-from __future__ import annotations
-
 import copy
 import time
 from collections.abc import Sequence

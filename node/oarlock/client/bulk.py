@@ -1,7 +1,5 @@
 """Reads, writes or deletes any number of keys, in consecutive batches. This module does no I/O."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar

@@ -1,7 +1,5 @@
 """Builds the requests for each client call, and interprets the responses. This module does no I/O."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from functools import cached_property

@@ -3,8 +3,6 @@
 The class uses no mutex, so a signal handler can cancel while its own thread is inside one of these methods.
 """
 
-from __future__ import annotations
-
 import os
 import queue
 import threading

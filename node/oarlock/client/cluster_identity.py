@@ -8,8 +8,6 @@
 * If the endpoints change so that none of the cluster's URLs is left, the client starts over like a new client.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Mapping

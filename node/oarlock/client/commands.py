@@ -13,8 +13,6 @@ If the command raises `NotYet`, the client can wait for the command to succeed.
   rule 8 (write outcomes).
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from typing import Any

@@ -4,8 +4,6 @@
 * A file that is unusable or missing keeps its last good value, because it may be in the middle of an update.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

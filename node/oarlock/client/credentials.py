@@ -10,8 +10,6 @@ The arguments and the environment variables override single values of the creden
 * No URL that leaves this module has a password, and no object shows a secret in its `repr`.
 """
 
-from __future__ import annotations
-
 import base64
 import functools
 import logging

@@ -4,8 +4,6 @@ The CLI commands and the admin client use the errors that this module builds. Un
 open another connection to find the cause. The error for a write always states whether the write may have been applied.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket
@@ -73,7 +71,7 @@ def problem_of(response: httpx.Response) -> dict[str, Any]:
 def _problem(response: httpx.Response) -> dict[str, Any] | None:
     try:
         body = response.json()
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if not isinstance(body, dict) or body.get("outcome") not in ("not_applied", "unknown"):
         return None  # API gateways send JSON with a "code" too.
@@ -158,7 +156,7 @@ def _describe_untrusted(url: str, error: ssl.SSLCertVerificationError) -> str:
     try:
         pem = ssl.get_server_certificate((address.host, address.port or 443), timeout=CONNECT_SECONDS)
         return f"Its certificate is {certificate_infos(pem.encode())[0]}. {remedy}"
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return remedy
 
 

@@ -4,8 +4,6 @@ Proxies decode and normalize paths, and httpx removes dot segments. Both can alt
 name that could be altered in this way is sent as base64 in the query string instead.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

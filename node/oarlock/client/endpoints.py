@@ -1,7 +1,5 @@
 """Parses the members' URLs, and decides in which order a client tries them. This module does no I/O."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Iterable

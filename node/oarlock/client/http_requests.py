@@ -1,7 +1,5 @@
 """Builds httpx requests, and completes responses. httpx's general methods would take a fifth of a call's CPU time."""
 
-from __future__ import annotations
-
 import functools
 import re
 

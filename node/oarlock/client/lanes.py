@@ -16,8 +16,6 @@ they are urgent or last long.
   within their own timeout, so an outage ends every call within two timeouts.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from typing import Any, TypeVar

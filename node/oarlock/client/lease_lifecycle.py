@@ -10,8 +10,6 @@ One such acquisition is called a claim. Invariants:
 * A claim is lost when its cluster is replaced. A restored copy of its lease is left to expire.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

@@ -5,8 +5,6 @@
 * A result is reported only if it differs from the previous result, even after a reconnect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

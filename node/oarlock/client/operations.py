@@ -4,12 +4,10 @@ This module does no I/O. An operation is encoded by its caller, so a bad argumen
 rejects a whole batch for one value of the wrong JSON type, so a call with an unusual argument gets no operation.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
@@ -59,7 +57,7 @@ class Waiter(Protocol):
     def set_exception(self, error: BaseException, /) -> None: ...
 
 
-class Call(Generic[T]):
+class Call[T]:
     """One call of an application.
 
     * `alone` returns the steps of the call's own request. It takes the keyword `timeout` if the call has an operation.

@@ -1,7 +1,5 @@
 """Decodes the pages of a listing. A list can have millions of keys, so no Python function is called for each key."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from collections.abc import Iterable
 from typing import NamedTuple

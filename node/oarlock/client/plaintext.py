@@ -5,8 +5,6 @@ A cluster that serves plain HTTP on purpose, as in a service mesh, therefore nee
 a wrong URL. Only `https://` protects against an attacker who can forge the response.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import ssl
@@ -83,7 +81,7 @@ def _as_connecting() -> Iterator[None]:
     """Reports a failed check as a failed connection attempt, because the actual request was never sent."""
     try:
         yield
-    except (httpx.ConnectError, httpx.ConnectTimeout):
+    except httpx.ConnectError, httpx.ConnectTimeout:
         raise
     except httpx.TimeoutException as error:
         raise httpx.ConnectTimeout("timed out") from error

@@ -12,14 +12,12 @@ reused their numbers for other files. The child therefore keeps inherited object
 connections.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time
 from collections import deque
 from collections.abc import Callable, Hashable
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 H = TypeVar("H")
 
@@ -29,7 +27,7 @@ inherited: list[object] = []
 """In a forked child, this list keeps the parent's connections from being garbage collected, which would close them."""
 
 
-class Pools(Generic[H]):
+class Pools[H]:
     """Keeps idle transports for reuse.
 
     This class deliberately uses no mutex. If the process forked while another thread held the mutex, the mutex would

@@ -1,7 +1,5 @@
 """Converts responses to values and errors. This module does no I/O."""
 
-from __future__ import annotations
-
 import base64
 import re
 import ssl
@@ -138,7 +136,7 @@ def item_of(key: str, response: httpx.Response) -> Item | None:
     headers = response.headers
     try:  # a proxy that compresses the response marks the ETag as weak
         revision, version = int(headers["etag"].removeprefix("W/").strip('"')), int(headers["oarlock-version"])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         reason = (
             f"the response from {_base_url(response)} has no usable ETag; configure the proxy to forward that header"
         )
@@ -257,7 +255,7 @@ def error_of(answer: httpx.Response) -> Error:
     """
     try:
         error = error_in(answer.json(), answer.status_code)
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError:
         return foreign_response(answer)
     advice = advice_of(answer, error.code)
     if is_wrong_address(error):

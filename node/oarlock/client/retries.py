@@ -21,13 +21,11 @@ derives the leader's time from the age, and dates its next keys accordingly (saf
 * The cluster cannot reject a late retry whose key is dated in the future, so the client limits its retries itself.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import time
 from collections.abc import Callable, Generator
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import httpx
 
@@ -142,7 +140,7 @@ class AttemptResult(NamedTuple):
         return self.request.is_waiting_command and isinstance(self.result, httpx.Response) and self.result.is_success
 
 
-Steps: TypeAlias = Generator[AttemptStep | PauseStep, AttemptResult | None, T]
+type Steps[T] = Generator[AttemptStep | PauseStep, AttemptResult | None, T]
 """A client call, written as a generator that yields request attempts and pauses for the I/O layer to perform.
 
 Several attempts can be in flight at once. After each step, the I/O layer resumes the generator with the result of an
@@ -509,7 +507,7 @@ def _statuses(urls: list[str], deadline: float) -> Steps[dict[str, dict[str, Any
     return statuses
 
 
-def wait_while_responsive(steps: Steps[T], path: str) -> Steps[T]:
+def wait_while_responsive[T](steps: Steps[T], path: str) -> Steps[T]:
     """Performs `steps`, whose attempts are POST requests for `path`, and extends the wait for each attempt.
 
     This keeps the client from repeating a slow query on other members. The client normally starts another attempt when

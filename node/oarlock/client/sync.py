@@ -1,7 +1,5 @@
 """Defines `Client`, the blocking client. It performs the I/O for the requests that `calls.py` describes."""
 
-from __future__ import annotations
-
 import builtins
 import contextlib
 import functools
@@ -243,7 +241,7 @@ class Client:
         current: bool = False,
         previous: bool = False,
         cancel: Cancellation | None = None,
-    ) -> Generator[Change, None, None]:
+    ) -> Generator[Change]:
         """Yields every change to `key`, or to the keys that start with `prefix`, until the watch is canceled.
 
         The changes arrive in revision order. No change is skipped or repeated, even if the client has to reconnect to a
@@ -276,14 +274,12 @@ class Client:
                 yield change
 
     @overload
-    def watch_query(self, query: str, /, **named: Any) -> Generator[Any, None, None]: ...
+    def watch_query(self, query: str, /, **named: Any) -> Generator[Any]: ...
     @overload
     def watch_query(
         self, query: Callable[Concatenate[Any, P], T], /, *arguments: P.args, **named: P.kwargs
-    ) -> Generator[T, None, None]: ...
-    def watch_query(
-        self, query: str | Callable[..., Any], /, *arguments: Any, **named: Any
-    ) -> Generator[Any, None, None]:
+    ) -> Generator[T]: ...
+    def watch_query(self, query: str | Callable[..., Any], /, *arguments: Any, **named: Any) -> Generator[Any]:
         """Yields the current result of a query, and then each new result. The iteration never ends by itself.
 
             for flag in client.watch_query(Flags.get, "dark-mode"): ...
@@ -301,7 +297,7 @@ class Client:
         """
         return self._follow(LiveQueryState(self._calls, query, arguments, named))
 
-    def _follow(self, watch: StreamState[T], cancel: Cancellation | None = None) -> Generator[T, None, None]:
+    def _follow(self, watch: StreamState[T], cancel: Cancellation | None = None) -> Generator[T]:
         while True:
             try:
                 yield from self.run(watch.prepare(), cancel)

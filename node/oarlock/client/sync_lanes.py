@@ -9,8 +9,6 @@ The main thread sends only its own calls. It runs the signal handlers, and a han
 never return if those threads depended on a request that the handler has interrupted.
 """
 
-from __future__ import annotations
-
 import queue
 import threading
 import time

@@ -5,8 +5,6 @@ interrupt that thread, because Python raises KeyboardInterrupt only in the main 
 background thread through a SimpleQueue. That queue's operations are atomic even if a signal handler interrupts them.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import queue

@@ -5,8 +5,6 @@ As long as members respond quickly, the first attempt of a call runs in the call
 gets no response in time, its connection is closed, because the calling thread has to start the next attempt.
 """
 
-from __future__ import annotations
-
 import contextlib
 import contextvars
 import os
@@ -16,7 +14,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeVar
 
 import httpx
 
@@ -27,7 +25,7 @@ from oarlock.client.pools import Pools, inherited
 from oarlock.client.retries import AttemptResult, AttemptStep, Steps
 
 T = TypeVar("T")
-_Replies: TypeAlias = queue.SimpleQueue[AttemptResult | Exception | None]  # None only ends the wait.
+type _Replies = queue.SimpleQueue[AttemptResult | Exception | None]  # None only ends the wait.
 
 
 class StepExecutor:

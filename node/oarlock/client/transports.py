@@ -7,10 +7,8 @@
 * A connection serves only the route that opened it, and is closed once the credentials have changed.
 """
 
-from __future__ import annotations
-
 import ssl
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 import httpx
 
@@ -24,7 +22,7 @@ from oarlock.tls import REMEDIES
 H = TypeVar("H", PlaintextTransport, AsyncPlaintextTransport)
 
 
-class _Routing(Generic[H]):
+class _Routing[H: (PlaintextTransport, AsyncPlaintextTransport)]:
     """The part of a transport that does no network I/O."""
 
     def __init__(self, credentials: Credentials, kind: type[H]) -> None:

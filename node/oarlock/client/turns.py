@@ -10,8 +10,6 @@ Without it, every loser of a conflict would run again immediately, and each roun
 Turns only save work. The comparisons of the commit keep transactions correct, whatever their order.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import OrderedDict

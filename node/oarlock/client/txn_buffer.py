@@ -6,21 +6,19 @@
 * The buffer is usable only while the transaction's function runs, because a later write would never be committed.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Mapping
 from decimal import Decimal
 from enum import Enum
 from numbers import Real
-from typing import Any, NamedTuple, Self, SupportsFloat, TypeAlias, TypeVar
+from typing import Any, NamedTuple, Self, SupportsFloat, TypeVar
 
 from oarlock.client.encoding import to_base64, to_bytes
 from oarlock.client.responses import Item
 
 T = TypeVar("T")
 
-Storable: TypeAlias = str | bytes | bytearray | memoryview | SupportsFloat
+type Storable = str | bytes | bytearray | memoryview | SupportsFloat
 
 _GENERATOR = "a generator cannot be a transaction, because it would run only after the commit; return a list instead"
 
@@ -147,7 +145,7 @@ def check_function(work: object, *, is_async: bool) -> None:
         raise TypeError("Client cannot run an async function as a transaction; remove `async`, or use AsyncClient")
 
 
-def check_result(result: T) -> T:
+def check_result[T](result: T) -> T:
     """Raises TypeError if a function has returned work that has not run, as the wrapper of an async function does."""
     if inspect.iscoroutine(result):
         result.close()

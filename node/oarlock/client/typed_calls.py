@@ -9,12 +9,10 @@ arguments and the result are available only in the second form. The conversion h
 * A `datetime` keeps only its UTC offset if it passes through a custom serializer, or if a dict replaces its record.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from oarlock.client.encoding import call_path, to_json
 from oarlock.errors import Error
@@ -22,8 +20,8 @@ from oarlock.errors import Error
 if TYPE_CHECKING:
     from oarlock.codec import Signature
 
-Method: TypeAlias = str | Callable[..., Any]
-Kind: TypeAlias = Literal["command", "query"]
+type Method = str | Callable[..., Any]
+type Kind = Literal["command", "query"]
 
 _MARK = "__oarlock__"  # the attribute that `@command` and `@query` set
 _PLURAL = {"command": "commands", "query": "queries"}

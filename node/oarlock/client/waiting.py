@@ -1,7 +1,5 @@
 """Defines the objects that `Client.waiting` and `AsyncClient.waiting` return."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 

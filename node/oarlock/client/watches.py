@@ -6,13 +6,11 @@
 * If the cluster has been replaced, a watch never resumes from its old revision in the new cluster.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 import httpx
 import msgspec
@@ -59,7 +57,7 @@ class Reconnect(Exception):
     """Raised to close a watch's stream, so that the watch can check the cluster's revision before it reconnects."""
 
 
-class StreamState(ABC, Generic[T]):
+class StreamState[T](ABC):
     """Chooses the member for each connection of a watch or a live query, and splits the stream into messages.
 
     For each connection, the caller first runs `prepare`, and then sends the HTTP request that the method `request`
@@ -155,7 +153,7 @@ class StreamState(ABC, Generic[T]):
     def _decode_line(self, line: bytearray) -> dict[str, Any]:
         try:
             message = msgspec.json.decode(line, type=dict[str, Any])
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             raise httpx.RemoteProtocolError("the stream contains a line that is not JSON") from None
         if "code" in message:
             raise error_in(message, message.get("status", 500))

@@ -5,8 +5,6 @@ Such an acquisition is called a claim (`LeaseLifecycle`). The base classes work 
 block that is running.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextvars import ContextVar
 

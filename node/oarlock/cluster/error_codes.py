@@ -5,8 +5,6 @@ The codes are a stable interface: add rows, but never rename a code or change it
 return its own codes. This module imports no other module of the project.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal, NamedTuple
 
 Variant = Literal["", "interrupted", "conflict"]

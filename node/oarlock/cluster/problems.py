@@ -7,8 +7,6 @@ remedy and its section of the runbook from here. The rules that find a problem i
 Each consumer had released its own name for a problem before they shared this catalog, so an entry lists those names.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, Literal
 

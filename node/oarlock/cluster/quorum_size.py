@@ -3,8 +3,6 @@
 The Raft core imports nothing else, and the operator may not import it, so the core has its own `raft/quorum.py`.
 """
 
-from __future__ import annotations
-
 
 def quorum(voters: int) -> int:
     """Returns the size of a majority (Raft paper, section 5.2)."""

@@ -3,8 +3,6 @@
 A rolling upgrade works only from the previous release. Cluster versions are in `oarlock.cluster.versions`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from packaging.version import InvalidVersion, Version

@@ -1,7 +1,5 @@
 """Defines the advice for lost data, full tables and wrong settings that several programs or packages share."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Final
 

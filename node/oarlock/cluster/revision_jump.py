@@ -27,8 +27,6 @@ Details of safety rule 35 (revision jump):
 * A restore is rejected if the revision would reach 2^53, above which JSON numbers are not exact.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 MAX_REVISION: Final = (1 << 53) - 1  # Larger JSON numbers are not exact.

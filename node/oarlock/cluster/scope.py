@@ -4,8 +4,6 @@ Each installation of a cluster has a name, which is called its scope. The empty 
 This module does no I/O and imports nothing else from Oarlock.
 """
 
-from __future__ import annotations
-
 import re
 from urllib.parse import urlsplit
 

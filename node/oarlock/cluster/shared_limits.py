@@ -4,8 +4,6 @@ A member measures the usage (`service/limit_usage.py`). Its status, its metrics,
 from that measurement. To add a limit, describe it here and measure it there.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 WARNING_PERCENT: Final = 80

@@ -1,7 +1,5 @@
 """Names the timelines of an archive. The operator uses these names to match a timeline with its cluster."""
 
-from __future__ import annotations
-
 import re
 
 

@@ -1,7 +1,5 @@
 """Decodes tokens that are stored in files or Secrets, generates client tokens, and computes token IDs."""
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from typing import Final

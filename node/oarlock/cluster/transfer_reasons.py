@@ -3,8 +3,6 @@
 A member only records a reason. It also accepts unknown reasons, so that a later release can add some.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

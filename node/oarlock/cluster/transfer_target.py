@@ -1,7 +1,5 @@
 """Chooses the next leader when the current leader stops or is removed."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Iterable
 

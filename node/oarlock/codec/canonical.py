@@ -6,8 +6,6 @@ the same, even if `pack` does not support the new field's type. An attrs class i
 encoding includes the fields that have their default.
 """
 
-from __future__ import annotations
-
 import enum
 import functools
 from collections import deque

@@ -1,7 +1,5 @@
 """Compiles a declared type into a graph of `Node` objects, each of which converts the values of one type."""
 
-from __future__ import annotations
-
 import collections
 import enum
 import types

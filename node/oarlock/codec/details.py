@@ -8,8 +8,6 @@ not know them ignores them. For each path (see `Traversal`), they list the prope
 A path is ignored if the receiver finds a different number of values there, as a different version of the class may.
 """
 
-from __future__ import annotations
-
 import base64
 import datetime as dt
 import functools
@@ -141,7 +139,7 @@ def _visible_fields(cls: type) -> tuple[str, ...]:
     return withheld.visible_fields(cls)
 
 
-def _runs(properties: Mapping[str, list[T]]) -> dict[str, list[tuple[T, int]]]:
+def _runs[T](properties: Mapping[str, list[T]]) -> dict[str, list[tuple[T, int]]]:
     return {
         path: [(item, len(list(run))) for item, run in groupby(items)]
         for path, items in properties.items()
@@ -149,7 +147,7 @@ def _runs(properties: Mapping[str, list[T]]) -> dict[str, list[tuple[T, int]]]:
     }
 
 
-def _expanded(runs: Mapping[str, list[tuple[T, int]]], found: Mapping[str, list[T]]) -> dict[str, Iterator[T]]:
+def _expanded[T](runs: Mapping[str, list[tuple[T, int]]], found: Mapping[str, list[T]]) -> dict[str, Iterator[T]]:
     return {
         path: (item for item, count in runs[path] for _ in range(count))
         for path, items in found.items()
@@ -165,7 +163,7 @@ def _zone(name: str) -> ZoneInfo | None:
 def _load_zone(name: str) -> ZoneInfo | None:
     try:
         return ZoneInfo(name)
-    except (KeyError, ValueError, OSError, TypeError):
+    except KeyError, ValueError, OSError, TypeError:
         # Some operating systems have a copy of each zone in the directory posix.
         return _load_zone(name.removeprefix("posix/")) if name.startswith("posix/") else None
 

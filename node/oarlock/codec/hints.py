@@ -1,7 +1,5 @@
 """Evaluates the annotations of classes and functions, and substitutes the arguments of generic classes."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 import types

@@ -17,8 +17,6 @@ every dict. It also has `x-class`, which names the Python class, for a datetime,
 In the OpenAPI document, a datetime and a time have `x-class` too, because they have no `format` without a constraint.
 """
 
-from __future__ import annotations
-
 import datetime as dt
 import inspect
 import json
@@ -123,7 +121,7 @@ class Generator:
 
     def _definition(self, node: Node, mode: Mode) -> Schema:
         schema: Schema = {"title": node.name}
-        # From Python 3.15 on, a dataclass without a docstring has a descriptor in its place.
+        # A dataclass without a docstring has a descriptor in its place.
         docstring = None if isinstance(node, Union) else vars(node.classes[0]).get("__doc__")
         text = inspect.cleandoc(docstring) if isinstance(docstring, str) else ""
         if text and not text.startswith((f"{node.classes[0].__name__}(", "An enumeration.", "dict()")):

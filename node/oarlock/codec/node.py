@@ -7,8 +7,6 @@ stored values, arguments and results, as MessagePack and as JSON. A `Mode` selec
 conversion.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -72,7 +70,7 @@ def user_code() -> Iterator[None]:
     """Converts an exception from a validator or a `__post_init__` to a Mismatch. `Rejected` is not converted."""
     try:
         yield
-    except (Error, Mismatch, RecursionError):
+    except Error, Mismatch, RecursionError:
         raise
     except Exception as error:
         raise Mismatch(str(error) or type(error).__name__) from error

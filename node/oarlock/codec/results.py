@@ -1,7 +1,5 @@
 """Defines `Results`, which encodes the return values of one command or query."""
 
-from __future__ import annotations
-
 import decimal
 import re
 from contextlib import suppress
@@ -88,7 +86,7 @@ class Results:
             failure = error if isinstance(error, Mismatch) else too_deep()
         try:
             return _encode_json(value)  # The result of a query may exceed the nesting limit, or be a `msgspec.Raw`.
-        except (TypeError, ValueError, RecursionError):
+        except TypeError, ValueError, RecursionError:
             raise ValueError(failure.describe(self._name)) from None
 
     def details_field(self, value: Any) -> bytes:

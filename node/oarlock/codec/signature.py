@@ -3,15 +3,13 @@
 Constraints and validators apply once, when the arguments arrive through `bind`, `from_json` or `from_query`.
 """
 
-from __future__ import annotations
-
 import copy
 import decimal
 import inspect
 import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import Annotated, Any, TypeAlias
+from typing import Annotated, Any
 
 import msgspec
 from msgspec import UNSET
@@ -32,7 +30,7 @@ from oarlock.codec.types.unknown_fields import UnknownFields
 from oarlock.codec.values import Converter, Projection
 from oarlock.codec.wire import MAX_DEPTH
 
-Arguments: TypeAlias = dict[str, Any]
+type Arguments = dict[str, Any]
 """The validated arguments of a call. Parameters that the caller omitted are not included."""
 
 _BINDING = Mode(quick=True, lenient=True)
@@ -291,7 +289,7 @@ class Signature:
         provided = arguments.provided if isinstance(arguments, _Received) else arguments
         try:
             return pack(self.legacy.arguments(**provided))
-        except (TypeError, ValueError, OverflowError, NameError):
+        except TypeError, ValueError, OverflowError, NameError:
             return self._canonical(provided, {})
 
     def fingerprint(self, arguments: Arguments) -> bytes:

@@ -6,11 +6,9 @@
   modified the value in place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
@@ -76,7 +74,7 @@ class Converter:
                 return wire.encode(
                     value if type(value) in self.root.passes else self.root.write(value, MAX_DEPTH, mode)
                 )
-            except (OverflowError, UnicodeEncodeError):
+            except OverflowError, UnicodeEncodeError:
                 return wire.encode(self.root.write(value, MAX_DEPTH, changed(mode, quick=False)))
         except RecursionError:
             raise too_deep() from None
@@ -135,7 +133,7 @@ def _difference(first: Any, second: Any) -> list[str]:
     return []
 
 
-class Codec(Generic[T]):
+class Codec[T]:
     """Encodes and decodes the values of one declared type."""
 
     mutable: bool
@@ -222,7 +220,7 @@ class Codec(Generic[T]):
             if not self._options.named:
                 try:
                     return pack(value)
-                except (TypeError, ValueError, OverflowError, NameError):
+                except TypeError, ValueError, OverflowError, NameError:
                     pass
             self.encode(value)
             return canonical.canonical(value, self._options)

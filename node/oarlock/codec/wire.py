@@ -5,8 +5,6 @@ target type also returns plain data. The payload of each extension type is also 
 codes of the extension types are stored in rows, so they must never change.
 """
 
-from __future__ import annotations
-
 import datetime as dt
 import enum
 import zoneinfo

@@ -4,8 +4,6 @@ The console needs the client API, which can read all rows and run every command.
 through its application's public port, so that API requires the cluster token while client authentication is disabled.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from oarlock.api.counters import HttpCounts

@@ -3,8 +3,6 @@
 An application keeps its `Member` for as long as it is imported, so a test replaces the backend instead (isolation.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager
 from typing import Any, TypeVar
@@ -36,7 +34,7 @@ class Backend:
         """Runs `work` on the member's event loop."""
         return work
 
-    def iterate(self, items: AsyncGenerator[T, None]) -> AsyncGenerator[T, None]:
+    def iterate(self, items: AsyncGenerator[T]) -> AsyncGenerator[T]:
         """Runs the generator `items` on the member's event loop."""
         return items
 

@@ -9,8 +9,6 @@ transaction might still read them. A long transaction would therefore make the s
 `await` raises an error, which explains that the view is closed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random
@@ -18,7 +16,7 @@ import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, TypeVar, cast
 
 from oarlock.base.event_logging import log
 from oarlock.base.wait_time import checked_wait
@@ -410,7 +408,7 @@ class _Timer:
         return self.remaining_seconds() > 0
 
 
-class StateView(Generic[M]):
+class StateView[M: Machine]:
     """An async context manager that provides a read-only instance of the state machine. `Member.read` returns it."""
 
     def __init__(self, view: Callable[[Trees], Machine], confirm_read: Callable[[], Awaitable[Environment]]) -> None:

@@ -3,8 +3,6 @@
 Any member can request a change, because this module sends the request to the leader's admin API.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import NamedTuple

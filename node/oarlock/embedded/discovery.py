@@ -13,8 +13,6 @@ A member with `bootstrap=False`, which is the default if it has a token, never b
 administrator bootstraps a cluster, either on this member or on a different member.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Callable, Sequence

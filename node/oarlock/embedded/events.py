@@ -1,12 +1,9 @@
 """Defines the events that `Member.events` yields, and derives them from changes in the member's status."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Iterator
 from dataclasses import dataclass, replace
-from typing import TypeAlias
 
 from oarlock.embedded.node_runner import POLL_SECONDS, NodeRunner
 from oarlock.raft.types import Configuration
@@ -81,11 +78,11 @@ class MemberRemoved:
     id: str
 
 
-Event: TypeAlias = StateChanged | RoleChanged | LeaderChanged | Committed | MemberAdded | MemberPromoted | MemberRemoved
+Event = StateChanged | RoleChanged | LeaderChanged | Committed | MemberAdded | MemberPromoted | MemberRemoved
 """Any of the events that `Member.events` yields. Their classes are in `oarlock.embedded.events`."""
 
 
-async def follow(runner: NodeRunner) -> AsyncGenerator[Event, None]:
+async def follow(runner: NodeRunner) -> AsyncGenerator[Event]:
     """Yields a member's events until the member or its host server stops.
 
     The whole status is read only after `Node.changed`, and regularly for the conditions that depend on the time. A

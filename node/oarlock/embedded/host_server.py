@@ -14,8 +14,6 @@ The application's requests may still need the member, so the member stops only a
 shows which requests are running. With any other server, the requests get a fixed time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

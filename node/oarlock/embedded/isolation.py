@@ -9,8 +9,6 @@ Invariants:
 * The replacement neither listens nor connects.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import tempfile
@@ -125,7 +123,7 @@ class IsolatedBackend(Backend):
     def run(self, work: Coroutine[Any, Any, T]) -> Awaitable[T]:
         return self.thread.submit(work)
 
-    async def iterate(self, items: AsyncGenerator[T, None]) -> AsyncGenerator[T, None]:
+    async def iterate(self, items: AsyncGenerator[T]) -> AsyncGenerator[T]:
         async def next_item() -> T:
             return await anext(items)  # The member's loop starts the generator, so it also closes it when it is freed.
 

@@ -4,8 +4,6 @@ If a caller reads slowly, only the latest result is kept for it. Once a live que
 outage of the cluster does not end it. The first result after the outage is linearizable.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy
@@ -40,10 +38,10 @@ class LiveQueries:
 
     def watch(
         self, query: Callable[..., Any], arguments: tuple[Any, ...], named: dict[str, Any]
-    ) -> AsyncGenerator[Any, None]:
+    ) -> AsyncGenerator[Any]:
         reader = self._reader(query, arguments, named)
 
-        async def results() -> AsyncGenerator[Any, None]:
+        async def results() -> AsyncGenerator[Any]:
             with contextlib.closing(reader):
                 while True:
                     yield await reader.next()
@@ -52,10 +50,10 @@ class LiveQueries:
 
     def watch_from_thread(
         self, thread: MemberThread, query: Callable[..., Any], arguments: tuple[Any, ...], named: dict[str, Any]
-    ) -> Generator[Any, None, None]:
+    ) -> Generator[Any]:
         reader = self._reader(query, arguments, named)
 
-        def results() -> Generator[Any, None, None]:
+        def results() -> Generator[Any]:
             try:
                 while True:
                     yield thread.run(reader.next)

@@ -5,8 +5,6 @@ cluster without any configuration, and every other caller is rejected. Checking 
 enough, because the requests of a reverse proxy come from a loopback address too.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

@@ -4,14 +4,12 @@ The member installs no signal handlers, and does not change the application's ga
 A failed operation raises `oarlock.Error`, whose `outcome` states whether anything may have been changed.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
-from typing import Any, Concatenate, Generic, Literal, ParamSpec, TypeVar
+from typing import Any, Concatenate, Literal, ParamSpec, TypeVar
 from urllib.parse import urlsplit
 
 from starlette.requests import Request
@@ -55,7 +53,7 @@ R = TypeVar("R")
 REQUEST_SECONDS = 5.0
 
 
-class Member(Generic[M]):
+class Member[M: Machine]:
     """A cluster member that runs a custom state machine inside your own ASGI application.
 
     The application must run the member's lifespan, and serve `asgi` at the member's URL:
@@ -340,7 +338,7 @@ class Member(Generic[M]):
 
     def watch_query(
         self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs
-    ) -> AsyncGenerator[R, None]:
+    ) -> AsyncGenerator[R]:
         """Yields the current result of a query, and then each new result. The iteration never ends by itself.
 
             async for flag in member.watch_query(Flags.get, "dark-mode"): ...
@@ -418,7 +416,7 @@ class Member(Generic[M]):
         return await self._backends.current.run(cluster_admin.snapshot(self._runner.running_node()))
 
 
-class Once(Generic[M]):
+class Once[M: Machine]:
     """Runs a command with a given idempotency key. `Member.once` returns this object."""
 
     def __init__(self, backends: Backends, key: str) -> None:
@@ -450,7 +448,7 @@ class Once(Generic[M]):
         return Waiting(self._backends, self._key, seconds)
 
 
-class Waiting(Generic[M]):
+class Waiting[M: Machine]:
     """Runs commands. If a command raises `NotYet`, the call waits for it to succeed, up to a time limit.
 
     `Member.waiting` returns this object.

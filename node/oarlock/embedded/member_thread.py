@@ -11,8 +11,6 @@ Invariants:
   task to run in the caller's thread. Python discards a KeyboardInterrupt that is raised in `__del__`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib
@@ -25,7 +23,7 @@ import socket
 import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, TypeAlias, TypeVar, cast
+from typing import Any, TypeVar, cast
 from urllib.parse import urlsplit
 
 from oarlock.api.http.asgi import Receive, Scope, Send, respond_problem
@@ -39,7 +37,7 @@ from oarlock.runtime.custom.queries.threads import QueryThread
 from oarlock.runtime.node import Node
 
 T = TypeVar("T")
-_Replies: TypeAlias = queue.SimpleQueue[tuple[object, BaseException | None]]  # receives one call's result or exception
+type _Replies = queue.SimpleQueue[tuple[object, BaseException | None]]  # receives one call's result or exception
 
 STOP_SECONDS = 25.0
 RETRY_SECONDS = 0.1  # the interval between attempts to take over the port and the data directory

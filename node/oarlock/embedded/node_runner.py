@@ -4,8 +4,6 @@ Both `Member` and `ThreadedMember` use the class `NodeRunner`. Its methods must 
 it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy

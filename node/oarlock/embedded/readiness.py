@@ -3,8 +3,6 @@
 `Node.ready` is not enough, because it deliberately stays true for a member that has lost contact with the others.
 """
 
-from __future__ import annotations
-
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 

@@ -7,8 +7,6 @@ Invariants:
   key, provided that no earlier attempt can have been applied.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

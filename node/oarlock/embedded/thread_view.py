@@ -9,8 +9,6 @@ Invariants:
   member's own reads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

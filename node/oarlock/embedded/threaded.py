@@ -1,11 +1,9 @@
 """Defines `ThreadedMember`, which runs one cluster member inside a synchronous program, such as Flask or Django."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager
 from types import TracebackType
-from typing import Concatenate, Generic, ParamSpec, Self, TypeVar, cast
+from typing import Concatenate, ParamSpec, Self, TypeVar, cast
 
 from oarlock.embedded import cluster_admin
 from oarlock.embedded.calls import Calls, checked_key, checked_keyed_wait
@@ -23,7 +21,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class ThreadedMember(Generic[M]):
+class ThreadedMember[M: Machine]:
     """A member that runs in a background thread, as returned by `Member.in_thread`.
 
     Use it in a `with` block, or call `start` and `stop`. Its methods block, and any number of threads may call them at
@@ -111,7 +109,7 @@ class ThreadedMember(Generic[M]):
 
     def watch_query(
         self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs
-    ) -> Generator[R, None, None]:
+    ) -> Generator[R]:
         """Yields the current result of a query, and then waits for each new result, like `Member.watch_query`."""
         return self._backends.current.live.watch_from_thread(self._thread, query, arguments, named)
 
@@ -168,7 +166,7 @@ class ThreadedMember(Generic[M]):
         return self._thread.inspect(read)
 
 
-class ThreadedOnce(Generic[M]):
+class ThreadedOnce[M: Machine]:
     """Runs a command with a given idempotency key. `ThreadedMember.once` returns this object."""
 
     def __init__(self, member: ThreadedMember[M], key: str) -> None:
@@ -192,7 +190,7 @@ class ThreadedOnce(Generic[M]):
         return ThreadedWaiting(self._member, self._key, seconds)
 
 
-class ThreadedWaiting(Generic[M]):
+class ThreadedWaiting[M: Machine]:
     """Runs commands. If a command raises `NotYet`, the call waits for it to succeed, up to a time limit.
 
     `ThreadedMember.waiting` returns this object.

@@ -4,8 +4,6 @@ Generated `_pb2` modules would register etcd's names in protobuf's default pool,
 client in the same process. They would also tie Oarlock to the protobuf version that generated them.
 """
 
-from __future__ import annotations
-
 from importlib.resources import files
 
 from google.protobuf.descriptor import FieldDescriptor, FileDescriptor

@@ -8,8 +8,6 @@ Invariants:
   that record.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable, Iterator

@@ -9,11 +9,9 @@ Invariants:
 * Every branch page has at least two children, because bbolt panics when it rebalances a page without siblings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from oarlock.etcd_snapshot import layout
 
@@ -24,8 +22,8 @@ _MIN_CHILDREN: Final = 2
 _FREELIST_PAGE_ID: Final = 2
 _FIRST_TREE_PAGE_ID: Final = 3
 
-Entry: TypeAlias = tuple[bytes, bytes]
-Buckets: TypeAlias = Mapping[bytes, Iterable[Entry]]
+type Entry = tuple[bytes, bytes]
+type Buckets = Mapping[bytes, Iterable[Entry]]
 """The keys and values of each bucket, in key order. A key must not be empty."""
 
 

@@ -1,7 +1,5 @@
 """Decodes the records in etcd's buckets. It performs no I/O, and raises DamagedSnapshot for an invalid record."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError, Message
@@ -22,7 +20,7 @@ _QUOTED_BYTES: Final = 200
 M = TypeVar("M", bound=Message)
 
 
-def decode_message(message_type: type[M], record: bytes) -> M:
+def decode_message[M: Message](message_type: type[M], record: bytes) -> M:
     """Decodes a protobuf message. An unknown field is ignored, unless its wire type indicates damage."""
     try:
         message = message_type.FromString(record)

@@ -1,7 +1,5 @@
 """Defines the errors that can occur while an etcd snapshot is read. Each message names the cause and the remedy."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 

@@ -4,8 +4,6 @@
 file. Neither function verifies the backup, so the caller must do that first.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Generator, Iterator
 from pathlib import Path
@@ -54,7 +52,7 @@ def plan_export(path: Path, progress: Progress = _ignore_progress, *, keeps_page
         return ExportPlan(shape, revisions_of(trees).current, tuple(_warnings(trees, shape.size_bytes)), pages)
 
 
-def export_chunks(path: Path, plan: ExportPlan, progress: Progress = _ignore_progress) -> Generator[bytes, None, None]:
+def export_chunks(path: Path, plan: ExportPlan, progress: Progress = _ignore_progress) -> Generator[bytes]:
     """Yields the snapshot file in parts. The last part is the SHA-256. Raises the same errors as `plan_export`."""
     digest, chunk = hashlib.sha256(), bytearray()
     with opened_state(path, KvMachine()) as (trees, access):

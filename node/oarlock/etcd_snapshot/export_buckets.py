@@ -8,8 +8,6 @@ Invariants:
 * A lease has at least as much time left in etcd as it had in the store.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from typing import Final, NamedTuple

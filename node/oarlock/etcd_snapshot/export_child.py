@@ -5,8 +5,6 @@ stdin rather than by its path, because the member may delete the file at any tim
 writes an `ExportHeader` to that socket as one line of JSON, followed by the converted file. It creates no files.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import sys

@@ -5,8 +5,6 @@ Invariants:
 * The child does not outlive the `async with` block or this process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Checks an imported snapshot for signs of problems in the etcd cluster that it came from."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from oarlock.cluster.request_limits import (

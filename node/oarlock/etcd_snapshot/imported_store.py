@@ -4,8 +4,6 @@ The file is written in two passes, because a key's current version is known only
 pass stores the changes. The second pass computes the store's digest, and attaches the keys to their leases.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Final, Self

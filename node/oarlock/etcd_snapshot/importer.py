@@ -10,11 +10,9 @@ Invariants:
 * The backup is written in transactions of limited size, so memory use does not grow with the number of keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
 from oarlock.etcd_snapshot import layout
@@ -31,7 +29,7 @@ MIN_TTL_SECONDS: Final = 2
 MAX_TTL_SECONDS: Final = 9_000_000_000
 _VERSIONS_THAT_DISCARD_DELETIONS: Final = ("3.4.", "3.5.")  # A snapshot does not record the patch release.
 
-Progress: TypeAlias = Callable[[int, int], None]
+type Progress = Callable[[int, int], None]
 """A callback that receives the progress of one step: the amount of work done so far, and the total amount."""
 
 

@@ -7,8 +7,6 @@ of the buckets.
 bbolt uses the byte order of the host. This module assumes little-endian, as on x86-64 and ARM64.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

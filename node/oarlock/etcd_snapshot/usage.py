@@ -3,14 +3,12 @@
 etcd stores its changes in revision order. They are sorted by key in temporary files, which contain no values.
 """
 
-from __future__ import annotations
-
 import heapq
 import struct
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from typing import IO, Final, TypeAlias
+from typing import IO, Final
 
 from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
 from oarlock.etcd_snapshot.importer import Progress, read_changes, stored_compact_revision, verify_snapshot
@@ -21,7 +19,7 @@ RUN_BYTES: Final = 64 << 20
 _ROW_OVERHEAD_BYTES: Final = 200
 _HEADER: Final = struct.Struct("<IqqI?")
 
-_Row: TypeAlias = tuple[bytes, int, int, int, bool]
+type _Row = tuple[bytes, int, int, int, bool]
 """The key, the negated revision and sub-revision (so that the newest sorts first), the size, and a deletion flag."""
 
 

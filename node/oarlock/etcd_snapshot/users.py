@@ -1,7 +1,5 @@
 """Reads the users and roles of an etcd snapshot, and writes them for an export. Password hashes are not changed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 

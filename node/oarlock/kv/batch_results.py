@@ -7,8 +7,6 @@ The body is a list. It starts with the revision before the batch, and has two it
 A typical put therefore takes two bytes. The format is part of cluster version 6.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

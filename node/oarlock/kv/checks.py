@@ -6,8 +6,6 @@ Old versions are checked too, because watches and the sweep read them.
 `CHECKS` reads the values in revision order, which is their order in a compact copy.
 """
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Final
 

@@ -12,12 +12,10 @@ Invariants:
 This module does not validate commands.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Sequence
 from enum import IntEnum
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -387,9 +385,9 @@ class WriteBatch(Struct, frozen=True, array_like=True, tag=17, gc=False):
     writes: tuple[bytes | RejectedWrite, ...]
 
 
-RangeStep: TypeAlias = RangePut | DeleteRange | Readable | RangeTxn
+RangeStep = RangePut | DeleteRange | Readable | RangeTxn
 
-Operation: TypeAlias = (
+Operation = (
     Put
     | Delete
     | Compact

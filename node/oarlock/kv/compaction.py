@@ -28,8 +28,6 @@ The records `swept` and `freed` are local to each member, and are not part of th
 of the state file, so they are stored in that file, and a snapshot includes them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -4,16 +4,14 @@ All comparisons on one range share a single scan. Each chunk of the scan is firs
 compared fields. An additional comparison then needs only a few operations per chunk, instead of one per key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from oarlock.kv.commands import Compare, Operator, RangeCompare, Target
 from oarlock.kv.leases.lease_ids import signed
 from oarlock.kv.reads.query import KeyValue
 
-Field: TypeAlias = int | bytes
+type Field = int | bytes
 AnyCompare = TypeVar("AnyCompare", bound=Compare | RangeCompare)
 
 _EQUAL: Final = int(Operator.EQ)
@@ -32,7 +30,7 @@ def column(values: Iterable[Field]) -> Column:
     return Column(distinct, min(distinct), max(distinct))
 
 
-def grouped(compares: Sequence[AnyCompare]) -> list[list[AnyCompare]]:
+def grouped[AnyCompare: Compare | RangeCompare](compares: Sequence[AnyCompare]) -> list[list[AnyCompare]]:
     """Groups the distinct comparisons by the keys that they read."""
     groups: dict[tuple[bytes, bytes], list[AnyCompare]] = {}
     for compare in dict.fromkeys(compares):

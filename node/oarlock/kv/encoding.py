@@ -26,8 +26,6 @@ group.
     "abcdefgh"  ->  61 62 63 64 65 66 67 68 08  00 00 00 00 00 00 00 00 00
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterable
 from hashlib import blake2b

@@ -9,8 +9,6 @@ A range is a pair `key`, `end`:
 Keys are compared byte by byte. A bound may be longer than the longest key that the store accepts.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from oarlock.kv.encoding import AFTER_KEY, MAX_KEY_BYTES, escape, prefix_end

@@ -1,7 +1,5 @@
 """Implements the built-in state machine: a versioned key-value store with leases, transactions and lock queues."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cached_property
 

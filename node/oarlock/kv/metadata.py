@@ -1,7 +1,5 @@
 """Reads and writes the key-value store's metadata record, which is rewritten by every transaction that changes data."""
 
-from __future__ import annotations
-
 import struct
 
 from msgspec import Struct

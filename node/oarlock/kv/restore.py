@@ -4,8 +4,6 @@ These functions have exclusive access to the file. They can therefore run for as
 in place instead of writing new versions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

@@ -19,8 +19,6 @@ Details of safety rule 24 (non-blocking apply):
   (`compacted`).
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from oarlock.kv.metadata import TIME_SAMPLES, StoreMetadata

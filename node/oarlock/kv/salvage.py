@@ -11,8 +11,6 @@ Invariants:
 * The compaction revision, later tombstones and the sequence numbers of leases are kept, because log entries use them.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from collections import defaultdict

@@ -7,11 +7,9 @@ Invariant: from that entry on, each key that a command may write is reported as 
 and has succeeded. A blind command has no condition and uses no lease, so its effect does not depend on the store.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple, TypeAlias, assert_never
+from typing import NamedTuple, assert_never
 
 import msgspec
 
@@ -24,7 +22,7 @@ from oarlock.machine import Result, Status, Trees
 from oarlock.machine.command import Command
 from oarlock.machine.integrity.salvage import Loss, Losses
 
-_Range: TypeAlias = tuple[bytes, bytes]
+type _Range = tuple[bytes, bytes]
 _OF_KEYS = (Loss.KEY, Loss.UNCERTAIN, Loss.UNLEASED, Loss.REBUILT)
 _AFFECT_EVERY_COMMAND = (Loss.LEASE, Loss.RECORD, Loss.UNNAMED, Loss.UNKNOWN, Loss.REVISION, Loss.AUTHENTICATION)
 
@@ -135,7 +133,7 @@ def _footprints_of(command: Command) -> Iterator[_Footprint]:
 def _decoded_footprints(payload: bytes) -> Iterator[_Footprint]:
     try:
         yield from _footprints(kv.decode_operation(payload))
-    except (msgspec.DecodeError, RecursionError):  # The command is invalid, and changes nothing.
+    except msgspec.DecodeError, RecursionError:  # The command is invalid, and changes nothing.
         return
 
 

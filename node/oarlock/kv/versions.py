@@ -4,8 +4,6 @@ A record from before cluster version 5 has no checksum. It is checked against it
 read. Every function raises RecordDamaged if a check fails.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from oarlock.kv.encoding import (

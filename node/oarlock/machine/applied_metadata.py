@@ -4,8 +4,6 @@ The position is written in every transaction that advances the applied index. Th
 atomically, and any copy of the file identifies the log entries that it covers.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 from itertools import product
 from typing import TYPE_CHECKING, NamedTuple

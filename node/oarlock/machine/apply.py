@@ -10,8 +10,6 @@ Invariants:
   (safety rule 27, follower apply batching).
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable, Generator, Mapping, Sequence
 from typing import NamedTuple
@@ -238,7 +236,7 @@ class ApplyJob:
             abort_if_alive(remaining)
             self._on_end(None)
 
-    def _apply_entries(self) -> Generator[None, None, None]:
+    def _apply_entries(self) -> Generator[None]:
         """Yields after each command, after each entry, and within long commands. `run` can pause only at a yield."""
         for entry in self._entries:
             version, placed = self._position.cluster_version, self._placed

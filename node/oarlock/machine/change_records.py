@@ -19,11 +19,9 @@ Details of safety rule 22 (store layout):
   reported as unknown.
 """
 
-from __future__ import annotations
+from typing import Final, Literal, NamedTuple
 
-from typing import Final, Literal, NamedTuple, TypeAlias
-
-CallerType: TypeAlias = Literal["token", "anonymous", "lease_expiry", "cluster"]
+type CallerType = Literal["token", "anonymous", "lease_expiry", "cluster"]
 
 BY_TOKEN: Final = b"\1"
 BY_CLUSTER: Final = b"\2"

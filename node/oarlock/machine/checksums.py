@@ -7,8 +7,6 @@ byte c1, which occurs in neither UTF-8 nor the type bytes of MessagePack. The by
 cannot make a checked record look plain.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import Final, TypeVar
@@ -59,7 +57,7 @@ def is_plain(data: bytes) -> bool:
     return data[:1] not in (b"", b"\xc1")
 
 
-def decoded(decoder: msgspec.msgpack.Decoder[T], content: bytes) -> T:
+def decoded[T](decoder: msgspec.msgpack.Decoder[T], content: bytes) -> T:
     """Decodes a stored record. Raises RecordDamaged, because a DecodeError would be blamed on the log entry."""
     try:
         return decoder.decode(content)

@@ -7,8 +7,6 @@ Invariants:
 * This module reads no clock. The leader records its wall time in each batch (safety rule 28, cluster time).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import IntEnum
 
@@ -136,7 +134,7 @@ def changes_access(entries: Sequence[Entry]) -> bool:
             continue
         try:
             batch = _batch_decoder.decode(entry.data)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             continue  # The error is reported when the entry is applied.
         for command in batch.commands:
             if command.of_access:

@@ -17,8 +17,6 @@ LMDB's memory map reserves 1 TiB of address space (not disk space), or as much a
 puts before the map is full, so that every committed entry fits (safety rule 5, disk failures and full disks).
 """
 
-from __future__ import annotations
-
 import math
 import os
 import threading
@@ -181,7 +179,7 @@ class Environment:
         """
         try:
             return contents(path).applied
-        except (lmdb.Error, WrongState, OSError):
+        except lmdb.Error, WrongState, OSError:
             return None
 
     @property

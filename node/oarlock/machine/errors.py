@@ -3,8 +3,6 @@
 None of these errors leaves a log entry partially applied.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from contextlib import contextmanager

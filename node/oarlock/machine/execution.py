@@ -7,8 +7,6 @@ for example after a leader change. Each member therefore checks, when it applies
 was based on the current state. See safety rule 40 (execution on the leader).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple, Protocol
 

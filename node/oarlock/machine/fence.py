@@ -14,17 +14,15 @@ Details of safety rule 51 (damage never spreads):
   cross a fence that has an unreadable block, which would kill the process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, NoReturn, Self, TypeAlias
+from typing import Any, NoReturn, Self
 
 import msgspec
 
 from oarlock.machine.errors import RecordDamaged
 from oarlock.machine.trees import Tree
 
-KeyRange: TypeAlias = tuple[bytes, bytes | None]
+type KeyRange = tuple[bytes, bytes | None]
 """The first key, and the key after the range. None is the end of the tree."""
 WHOLE_TREE: KeyRange = (b"", None)
 

@@ -22,8 +22,6 @@ Details of safety rule 30 (idempotency records):
   KiB below cluster version 5, and 64 KiB for a custom state machine).
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from hashlib import blake2b

@@ -19,8 +19,6 @@ A state machine does not implement snapshots. Its trees are stored in the single
 A copy of that file is a snapshot, and opening the copy restores the state.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Generator, Iterator
 from typing import TYPE_CHECKING, NamedTuple, Protocol

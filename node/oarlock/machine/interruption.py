@@ -4,8 +4,6 @@ A loop over records calls `current.check()` between its steps. The call does not
 installed a check. Entries are never applied under a check, so an interruption cannot affect the result of a command.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from typing import Final, TypeVar, TypeVarTuple
@@ -33,7 +31,9 @@ class _Current(threading.local):
 current: Final = _Current()
 
 
-def interruptible(check: Callable[[], None], read: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
+def interruptible[*Arguments, T](
+    check: Callable[[], None], read: Callable[[*Arguments], T], *arguments: *Arguments
+) -> T:
     """Calls `read`, whose loops call `check`, which may raise ReadInterrupted.
 
     Open the transaction first, because opening it can apply entries again (rule 49, shared transactions).

@@ -1,7 +1,5 @@
 """Defines the permissions of a client token. This module performs no I/O."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -27,11 +27,9 @@ Details of safety rules 22 (store layout) and 50 (record checks):
   before version 5. Before that version, they do not cover counters, schemas, staged parts, the configuration or tokens.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Collection, Iterator
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from oarlock.machine import interruption
 from oarlock.machine.checksums import (
@@ -53,7 +51,7 @@ if TYPE_CHECKING:
 
     from oarlock.machine.trees import Trees
 
-Cursor: TypeAlias = "lmdb.Cursor[bytes]"
+type Cursor = "lmdb.Cursor[bytes]"
 
 PAGES: Final = "record_pages"
 """A state machine lists this tree in its `trees` to get checked records."""

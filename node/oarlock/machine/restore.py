@@ -18,8 +18,6 @@ Details of safety rule 35 (revision jump):
 * A snapshot of etcd is converted into a backup, so this rule applies to it too.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

@@ -25,11 +25,8 @@ Details of safety rule 49 (shared transactions):
   back, and no job starts until the commit succeeds. If reapplying finds damage, all reads fail until a repair.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeAlias
 
 import lmdb
 
@@ -37,7 +34,7 @@ from oarlock.machine.errors import DAMAGE_ERRORS, ReaderUnavailable, convert_spa
 from oarlock.machine.interface import Tree, Trees
 from oarlock.raft.types import Entry
 
-Transaction: TypeAlias = "lmdb.Transaction[bytes]"
+type Transaction = "lmdb.Transaction[bytes]"
 
 # The transaction is full when it reaches one of these limits. They keep both a commit and a replay short. LMDB does not
 # report the number of changed pages, so the time limit covers small commands that change many keys.

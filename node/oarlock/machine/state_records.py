@@ -7,8 +7,6 @@ The format and the state machine's name stay plain, so that earlier releases rep
 record `identity` repeats both with a checksum.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from oarlock.machine.checksums import add_checksum, checked_content, is_plain

@@ -9,8 +9,6 @@ Details of safety rule 25 (short read transactions):
   because no new command can enlarge the file meanwhile.
 """
 
-from __future__ import annotations
-
 import threading
 import weakref
 from collections.abc import Callable

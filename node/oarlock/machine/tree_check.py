@@ -8,8 +8,6 @@ adjusts the sum of the part that has been read. An aborted transaction causes no
 used only with a state that has the total for which it was computed.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Holds the LMDB handles of an open state, which every transaction of that state receives in `Trees.named`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, cast
 

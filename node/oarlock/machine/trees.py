@@ -1,14 +1,12 @@
 """Defines the view through which all code accesses an LMDB transaction."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     import lmdb
 
-Tree: TypeAlias = "lmdb._Database"
+type Tree = "lmdb._Database"
 """The handle of a named LMDB database, as passed in the `db=` argument of LMDB calls."""
 
 

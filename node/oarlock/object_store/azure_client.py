@@ -1,7 +1,5 @@
 """Configures obstore's client for Azure Blob Storage from a destination and the `AZURE_*` variables."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Implements a store under a prefix of an S3 bucket, or of a container in Azure Blob Storage."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import copy
@@ -173,7 +171,7 @@ class Bucket:
             raise ObjectExists(f"{self.location}/{name} already exists")
         try:
             await self._create(name, data)
-        except (ObjectExists, StoreUnavailable):
+        except ObjectExists, StoreUnavailable:
             digest = await asyncio.to_thread(hashlib.sha256, data)
             if not await self._holds(name, len(data), digest.digest()):
                 raise

@@ -4,8 +4,6 @@ obstore would read the `AWS_*` and `AZURE_*` variables itself. It lets some of t
 on some values. The clients are therefore created without those variables, and get only the values that were checked.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Deletes several objects, so that an object that cannot be deleted does not affect the others."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 

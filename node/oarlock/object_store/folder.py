@@ -1,7 +1,5 @@
 """Implements a store in a directory."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

@@ -7,8 +7,6 @@ Invariants:
 * Data is streamed, so a snapshot is never held in memory in full.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Protocol
 

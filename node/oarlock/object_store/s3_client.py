@@ -1,7 +1,5 @@
 """Configures obstore's S3 client from a destination and the `AWS_*` variables."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any

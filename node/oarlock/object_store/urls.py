@@ -1,7 +1,5 @@
 """Opens the store that a directory's path, an `s3://` URL or an `azure://` URL names."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

@@ -8,8 +8,6 @@ Invariants:
 * A valid request has no body. If a body is sent, it is ignored.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import re
@@ -275,7 +273,7 @@ def _start(status: int, headers: list[tuple[bytes, bytes]]) -> MutableMapping[st
 def _stream_kind(query: bytes) -> StreamKind | None:
     try:
         return StreamKind(parse_qs(query.decode("ascii", "replace"), max_num_fields=4)["kind"][0])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 

@@ -6,8 +6,6 @@ Invariants:
 * The caller's timeout limits the wait for every response, and the size of a response is checked before it is parsed.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 import ssl
@@ -327,7 +325,7 @@ async def _read_stream_rejection(connection: StreamConnection, handshake: Handsh
 def _decode_rejection(status: int, body: bytes, handshake: Handshake | None) -> HandshakeRejected:
     try:
         problem = msgspec.json.decode(body, type=_Problem)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         problem = _Problem()
     # Only known codes are accepted, as rule 33 (bounded resources) requires. The codes become metric labels, and any
     # server at the address could send arbitrary codes.

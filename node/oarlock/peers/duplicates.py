@@ -18,8 +18,6 @@ Details of safety rule 39 (duplicate processes):
   acknowledged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
@@ -104,7 +102,7 @@ class Duplicates:
             self._confirmed = {key: at for key, at in self._confirmed.items() if self._now - at < self._keep_ticks}
 
 
-def _put(records: dict[K, V], key: K, value: V) -> None:
+def _put[K, V](records: dict[K, V], key: K, value: V) -> None:
     if len(records) >= MAX_TRACKED:
         del records[next(iter(records))]
     records[key] = value

@@ -11,8 +11,6 @@ has only 16 bits. If a flipped bit went undetected, one member would store a dif
 checksum costs 0.1 µs for a small frame. The handshake's `format_version` identifies the frame format.
 """
 
-from __future__ import annotations
-
 import struct
 
 import google_crc32c

@@ -17,8 +17,6 @@ Details of safety rules 31 (peer handshake) and 38 (copy isolation):
   nor `Stale`.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Mapping

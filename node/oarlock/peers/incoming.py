@@ -9,8 +9,6 @@ Invariants:
   occur while this process is paused, so a pause is not mistaken for a silent peer.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Defines the response to `GET /admin/log`. It is a MessagePack map, so that later versions can add fields."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from oarlock.raft.types import Entry

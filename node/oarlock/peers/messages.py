@@ -4,11 +4,9 @@ All messages form one tagged union, and are encoded as MessagePack arrays that s
 positions never change, but a field with a default may be added at the end. This module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import IntEnum, StrEnum
-from typing import Annotated, TypeAlias, get_args
+from typing import Annotated, get_args
 
 import msgspec
 from msgspec import Meta, Struct
@@ -16,7 +14,7 @@ from msgspec import Meta, Struct
 from oarlock.raft.messages import DATA_MESSAGES, RaftMessage
 from oarlock.raft.types import NodeId, SnapshotMeta
 
-StateHash: TypeAlias = Annotated[str, Meta(max_length=64)]  # keeps a faulty peer from using up this member's memory
+type StateHash = Annotated[str, Meta(max_length=64)]  # keeps a faulty peer from using up this member's memory
 
 
 class StreamKind(StrEnum):
@@ -241,8 +239,8 @@ class StopWaiting(Struct, frozen=True, array_like=True, tag=22):
     tickets: tuple[int, ...]
 
 
-ExecutionMessage: TypeAlias = ClusterTime | Wake | StopWaiting
-PeerMessage: TypeAlias = (
+ExecutionMessage = ClusterTime | Wake | StopWaiting
+PeerMessage = (
     RaftMessage
     | Forward
     | ForwardReply

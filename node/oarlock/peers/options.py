@@ -1,7 +1,5 @@
 """Defines the settings and the counters of the peer transport."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 

@@ -13,8 +13,6 @@ Invariants:
   paused, so a pause is not mistaken for a stalled peer.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any

@@ -6,8 +6,6 @@ from its status, once for each of its processes. The next release can rely on `H
 A refusal never says that the peer was removed or belongs to a different cluster, so the peer keeps its data.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -9,8 +9,6 @@ Invariants:
   the download waits for the peer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

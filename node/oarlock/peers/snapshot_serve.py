@@ -6,8 +6,6 @@ See safety rules 19 (snapshot retention) and 25 (short read transactions). Invar
   stops when the peer disconnects.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

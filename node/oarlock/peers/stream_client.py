@@ -15,8 +15,6 @@ Details of safety rule 11 (heartbeats before data):
   lookup that keeps failing, may take five times as long, or a slow member would repeat it forever.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import socket

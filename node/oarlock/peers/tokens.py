@@ -4,8 +4,6 @@ A member accepts one token, or two during a token rotation. The token of a reque
 in constant time.
 """
 
-from __future__ import annotations
-
 import hmac
 
 

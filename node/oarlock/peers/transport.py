@@ -25,8 +25,6 @@ Details of safety rule 31 (peer handshake):
   timeouts. On a narrow link, only the receiver sees that data is moving.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence

@@ -27,8 +27,6 @@ Details of safety rule 37 (quorum recovery):
   writes that the others lack.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 

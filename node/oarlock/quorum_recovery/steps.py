@@ -15,10 +15,8 @@ generator that yields the admin API call to make and receives the result:
 Any step can be interrupted at any point, and another caller can start it again at any time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Generator, Iterable, Mapping
-from typing import NamedTuple, TypeAlias, TypeVar
+from typing import NamedTuple, TypeVar
 
 from pydantic import BaseModel
 
@@ -55,8 +53,8 @@ class AdminFailure(NamedTuple):
     why: str
 
 
-AdminReply: TypeAlias = BaseModel | AdminFailure | None
-RecoverySteps: TypeAlias = Generator[AdminCall, AdminReply, T]
+type AdminReply = BaseModel | AdminFailure | None
+type RecoverySteps[T] = Generator[AdminCall, AdminReply, T]
 
 
 class StepResults(NamedTuple):

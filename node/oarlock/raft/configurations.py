@@ -6,8 +6,6 @@ Invariants:
   truncation therefore always has a configuration to fall back to.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 import msgspec

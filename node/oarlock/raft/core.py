@@ -13,13 +13,11 @@ Invariants:
                                     replication, reads, ...)        reads, appends)
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence
 from operator import attrgetter
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -74,7 +72,7 @@ from oarlock.raft.types import (
     SnapshotMeta,
 )
 
-Outline: TypeAlias = tuple[NodeId, int, PlacedConfiguration, PlacedConfiguration, int, bool]
+type Outline = tuple[NodeId, int, PlacedConfiguration, PlacedConfiguration, int, bool]
 """The leader, the term, the active configuration, the committed configuration, the number of peers that this member
 replicates to, and whether this member was removed."""
 

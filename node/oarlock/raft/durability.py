@@ -10,8 +10,6 @@ Invariants (safety rule 7, ordered persistence):
   durable.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from math import inf
 

@@ -9,8 +9,6 @@ The driver must follow these ordering rules:
   a snapshot in `install`, that snapshot is installed before the entries are applied.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

@@ -24,8 +24,6 @@ Details of safety rules 11 (heartbeats before data) and 57 (slow members):
   next pre-vote, or a fast candidate would keep outrunning a slow voter.
 """
 
-from __future__ import annotations
-
 from oarlock.raft import quorum
 from oarlock.raft.leadership_events import LossCause
 from oarlock.raft.messages import PreVote, PreVoteReply, TimeoutNow, Vote, VoteReply

@@ -4,8 +4,6 @@ As in h11, LocalError means that the caller made an invalid request, and RemoteE
 protocol. A RemoteError never propagates out of the core.
 """
 
-from __future__ import annotations
-
 from typing import Literal, get_args
 
 from oarlock.raft.types import NOBODY, NodeId

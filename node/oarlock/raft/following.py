@@ -15,8 +15,6 @@ Details of safety rule 62 (commit notices):
   acknowledged write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from oarlock.raft.configurations import placed_in

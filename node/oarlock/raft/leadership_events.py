@@ -4,10 +4,7 @@ To add a cause, add it to `LossCause`, pass it to the role transition, and descr
 the runbook. The log, the counter, the timeline and the operator's Events then show it.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -57,4 +54,4 @@ class TransferStart(Struct, frozen=True):
     reason: str
 
 
-LeadershipEvent: TypeAlias = LeaderLoss | TransferStart
+type LeadershipEvent = LeaderLoss | TransferStart

@@ -10,8 +10,6 @@ Invariants:
         |  e  e  e  e  e  e  |  e  e  e  e  e  e  |
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Sequence

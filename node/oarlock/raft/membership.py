@@ -23,8 +23,6 @@ Details of safety rules 13 (unique peer URLs and promotion) and 14 (joint consen
   final commit, it sends `TimeoutNow` to the most up-to-date reachable voter, and steps down.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from itertools import combinations

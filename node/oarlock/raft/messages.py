@@ -4,10 +4,6 @@
 control stream, so that they never wait behind log data (safety rule 11, heartbeats before data).
 """
 
-from __future__ import annotations
-
-from typing import TypeAlias
-
 from msgspec import Struct
 
 from oarlock.raft.types import Entry, NodeId, SnapshotMeta
@@ -158,7 +154,7 @@ class CommitNotice(Message, frozen=True, tag=25):
     index: int
 
 
-RaftMessage: TypeAlias = (
+RaftMessage = (
     PreVote
     | PreVoteReply
     | Vote

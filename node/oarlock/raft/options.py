@@ -1,7 +1,5 @@
 """Defines the tunable settings of the consensus core. All durations are in seconds, and all sizes are in bytes."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 KIB = 1024

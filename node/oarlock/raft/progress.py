@@ -15,8 +15,6 @@ Details of safety rule 13 (unique peer URLs and promotion):
   replication or a new configuration clears the target.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -4,15 +4,12 @@ A joint configuration has two halves, the new voters and the old voters, and a d
 member that is in neither half is never counted, even if it is the leader (safety rule 14, joint consensus).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from enum import StrEnum
-from typing import TypeAlias
 
 from oarlock.raft.types import Configuration, NodeId
 
-Halves: TypeAlias = tuple[tuple[NodeId, ...], ...]
+type Halves = tuple[tuple[NodeId, ...], ...]
 """The voter sets that must each reach a majority, as tuples of node IDs. A joint configuration has two sets, the new
 voters and the old voters. No set is empty."""
 

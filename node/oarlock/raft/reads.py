@@ -22,8 +22,6 @@ Details of safety rule 9 (linearizable reads):
   one round is in flight. A reply does not wait for a durable term, because a vote in a later term does.
 """
 
-from __future__ import annotations
-
 from oarlock.raft import quorum
 from oarlock.raft.effects import ReadReady
 from oarlock.raft.errors import Busy, NotLeader

@@ -15,8 +15,6 @@ Details of safety rule 62 (commit notices):
 * Other followers learn of a commit from the next append, or from an extra heartbeat after 10 ms.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from oarlock.raft import quorum, snapshots, stored_log

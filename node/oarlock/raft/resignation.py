@@ -20,8 +20,6 @@ Details of safety rule 57 (slow members):
 * The leader waits 1.5 timeouts for a quorum's replies, because their delay is the sum of both directions.
 """
 
-from __future__ import annotations
-
 from oarlock.raft import quorum, transfer
 from oarlock.raft.leadership_events import LossCause
 from oarlock.raft.options import HUNG_TIMEOUTS, SILENT_TIMEOUTS, SLOWER_FACTOR

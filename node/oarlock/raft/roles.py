@@ -8,8 +8,6 @@ Invariants:
   The cause may be None only where the member cannot have a leader.
 """
 
-from __future__ import annotations
-
 from oarlock.raft import reads
 from oarlock.raft.errors import RemoteError
 from oarlock.raft.leadership_events import LeaderLoss, LossCause

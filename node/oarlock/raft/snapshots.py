@@ -14,8 +14,6 @@ Details of safety rule 19 (snapshot retention):
 * A new leader continues from the old leader's snapshot that a peer has installed, if it has all later entries.
 """
 
-from __future__ import annotations
-
 from oarlock.raft import stored_log
 from oarlock.raft.errors import RemoteError
 from oarlock.raft.messages import AppendReply, SnapshotOffer, SnapshotRefusal

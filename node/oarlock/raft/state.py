@@ -8,8 +8,6 @@ Invariants:
 * Nothing iterates over a set, so that the same inputs always produce the same outputs.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter, deque
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ Invariants (safety rule 48, log tail):
 * Each peer and the state machine wait for at most one read. A result that nobody waits for is ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from oarlock.raft.effects import LogRead

@@ -5,8 +5,6 @@ Invariants:
 * A request from an older term gets a reply with the current term, so that its sender can update its own term.
 """
 
-from __future__ import annotations
-
 from oarlock.raft.leadership_events import LossCause
 from oarlock.raft.messages import (
     Append,

@@ -5,8 +5,6 @@ the last entry. A transfer ends when the target is elected, or after one electio
 the time of four syncs: two for the last entries, and two for the target's vote.
 """
 
-from __future__ import annotations
-
 from oarlock.raft.errors import NotLeader, TransferRefused
 from oarlock.raft.leadership_events import LossCause, TransferStart
 from oarlock.raft.messages import TimeoutNow

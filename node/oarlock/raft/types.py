@@ -4,14 +4,11 @@ All values are immutable. Values on disk and on the network are msgspec Structs,
 identifies each field by its position, so a field can be added at the end, but must never be moved or removed.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
-from typing import TypeAlias
 
 from msgspec import Struct
 
-NodeId: TypeAlias = str
+NodeId = str
 """A node ID has the form `<name>-<incarnation>`. The incarnation is 16 random hex digits that are generated when the
 data directory is created or reset (safety rule 15, IDs are never reused)."""
 

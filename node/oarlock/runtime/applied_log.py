@@ -5,8 +5,6 @@ Invariants (safety rule 54, archives):
 * A read keeps no entry from being deleted, and nothing waits for it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -15,8 +15,6 @@ Details of safety rule 36 (replicated permissions):
   disabling in one entry, which also works with a held version.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final

@@ -19,8 +19,6 @@ Details of safety rule 16 (cluster ID binding):
   cluster that is stopped or unreachable until the bootstrap leaves no evidence.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 The context holds no part of the member. Each part receives the few other parts that it uses as separate arguments.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

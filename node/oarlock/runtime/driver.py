@@ -12,8 +12,6 @@ Invariants:
 * Once the driver has halted, nothing is written, sent or applied.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from functools import partial

@@ -4,8 +4,6 @@
 changed, the inspection costs only a few comparisons.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 Every `RequestError` states whether the request may have taken effect, as safety rule 8 (write outcomes) requires.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from contextlib import contextmanager

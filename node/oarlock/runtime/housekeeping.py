@@ -11,8 +11,6 @@ Details of safety rules 25 (short read transactions) and 28 (cluster time):
 * The trial of a migration before cluster version 3 holds a read transaction, so a long trial can enlarge the file.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 from dataclasses import dataclass, field

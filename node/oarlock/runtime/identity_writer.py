@@ -1,7 +1,5 @@
 """Updates the identity file of a running member, one change at a time, so that no change overwrites another."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -9,8 +9,6 @@ Invariants:
   reports `isolated` if the same leader returns first, or if no term starts within `CONFIRMATION_TIMEOUTS`.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from msgspec.structs import replace

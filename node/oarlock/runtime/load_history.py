@@ -4,8 +4,6 @@
 * The history is kept in memory only, and has at most `MAX_SAMPLES` samples. See safety rule 33 (bounded resources).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final, NamedTuple
 

@@ -10,8 +10,6 @@ the callback.
     repair, divergence, defragmenter, trial, scrubber
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple

@@ -16,8 +16,6 @@ Details of safety rule 48 (log tail):
   useless, so the member takes a new one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

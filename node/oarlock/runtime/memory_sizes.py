@@ -9,8 +9,6 @@ Invariants:
 * At every limit, a leader can accept the largest write that any member may forward.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

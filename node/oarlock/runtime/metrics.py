@@ -6,8 +6,6 @@
 * The number of buckets and counters is fixed, so no client can increase it. See safety rule 33 (bounded resources).
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ A `Node` responds to probes and status requests as soon as it starts, and it par
 whether a write may have been applied.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 from collections.abc import AsyncIterator, Callable, Sequence

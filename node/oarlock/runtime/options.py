@@ -4,8 +4,6 @@ The command and its reference page derive from these declarations (`cli/serve/op
 not import Typer, because an embedded member uses the same dataclasses without a command line.
 """
 
-from __future__ import annotations
-
 from dataclasses import MISSING, Field, field, fields
 from enum import IntEnum, auto
 from typing import Any, NamedTuple

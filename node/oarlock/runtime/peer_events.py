@@ -1,7 +1,5 @@
 """Connects the peer transport to the member: admits peers, and passes their messages to the current driver."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from oarlock.base.event_logging import log

@@ -9,8 +9,6 @@ Details of safety rule 33 (bounded resources):
   once a write has been proposed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Callable, Iterable

@@ -4,8 +4,6 @@ Durations are in seconds and sizes are in bytes. No setting changes while the me
 `option` is also an option of `oarlock serve`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path

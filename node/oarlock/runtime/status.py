@@ -3,8 +3,6 @@
 The results are immutable values. The API layer copies their attributes to the wire models' fields of the same name.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from oarlock.cluster.problems import SLOW_SYNC_SECONDS

@@ -31,8 +31,6 @@ Details of safety rule 36 (replicated permissions):
   mounted file changes. The operator therefore never passes the CA of RaftUsers as a client CA.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, NamedTuple
 

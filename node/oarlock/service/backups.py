@@ -1,7 +1,5 @@
 """Opens a member's snapshot so that a client can download it as a backup."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress

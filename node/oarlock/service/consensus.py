@@ -3,8 +3,6 @@
 A request is a proposal for the log, a read barrier, or a request that the leader handles without the log.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from functools import partial

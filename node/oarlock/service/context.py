@@ -1,7 +1,5 @@
 """Defines the per-request context that the service receives in addition to an operation's arguments."""
 
-from __future__ import annotations
-
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.auth import ANONYMOUS, Caller
 from oarlock.service.types import Fence

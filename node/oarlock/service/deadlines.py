@@ -8,8 +8,6 @@ After a pause of the process, the responses may be waiting in its sockets. No re
 pause lasted, or at most for one timeout.
 """
 
-from __future__ import annotations
-
 import asyncio
 from math import inf
 from typing import Protocol, TypeVar
@@ -42,8 +40,6 @@ class Deadlines:
         self.seconds = seconds
         self._waiting: dict[Cancellable, float] = {}
         self._timer: asyncio.TimerHandle | None = None
-        # The loop is cached because `get_running_loop` makes a system call before Python 3.12.
-        self._loop: asyncio.AbstractEventLoop | None = None
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -64,9 +60,7 @@ class Deadlines:
 
     def watch(self, waiter: Cancellable) -> None:
         """Cancels `waiter` at its deadline, unless `forget` is called first."""
-        loop = self._loop
-        if loop is None:
-            loop = self._loop = asyncio.get_running_loop()
+        loop = asyncio.get_running_loop()
         self._waiting[waiter] = loop.time() + self.seconds
         if self._timer is None:
             self._timer = loop.call_later(TICK_SECONDS, self._tick, loop, loop.time() + TICK_SECONDS)

@@ -4,8 +4,6 @@ An error has a stable `code` and an `outcome` (safety rule 8, write outcomes). T
 protocol maps these errors to its own responses.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from oarlock import kv

@@ -7,8 +7,6 @@
 A measurement examines every token, so it is made only for the admin API's status and for a scrape.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 

@@ -1,11 +1,9 @@
 """Lets a long request share the event loop and the memory, and stops it when its client disconnects."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from time import perf_counter
-from typing import Any, Final, Self, TypeAlias, TypeVar
+from typing import Any, Final, Self, TypeVar
 
 from oarlock.runtime.sharing.memory import Grant, out_of_memory
 from oarlock.runtime.sharing.scheduler import Scheduler
@@ -13,10 +11,10 @@ from oarlock.runtime.sharing.usage import RequestUsage
 
 T = TypeVar("T")
 
-WaitForDisconnect: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
+type WaitForDisconnect = Callable[[], Coroutine[Any, Any, None]]
 """A coroutine function, supplied by the protocol, that returns when the client has disconnected."""
 
-Steps: TypeAlias = Generator[None, None, T]
+type Steps[T] = Generator[None, None, T]
 """A computation that yields wherever it can be interrupted."""
 
 STEP_ITEMS: Final = 256  # A loop over the operations of a transaction yields after this many.
@@ -26,7 +24,7 @@ class Disconnected(Exception):
     """The client disconnected, so nobody is waiting for a response."""
 
 
-def complete(steps: Steps[T]) -> T:
+def complete[T](steps: Steps[T]) -> T:
     """Runs a computation that is known to be short."""
     try:
         while True:
@@ -36,7 +34,7 @@ def complete(steps: Steps[T]) -> T:
         return result
 
 
-def complete_if_short(steps: Steps[T]) -> T | None:
+def complete_if_short[T](steps: Steps[T]) -> T | None:
     """Returns the result of a computation that needs only one step. Any other computation is abandoned."""
     try:
         next(steps)
@@ -46,7 +44,7 @@ def complete_if_short(steps: Steps[T]) -> T | None:
     return None
 
 
-def collect(items: Iterable[T]) -> Steps[list[T]]:
+def collect[T](items: Iterable[T]) -> Steps[list[T]]:
     """Consumes a lazy iterable in steps."""
     collected: list[T] = []
     for item in items:
@@ -64,7 +62,7 @@ async def share_loop(scheduler: Scheduler, usage: RequestUsage) -> None:
         usage.queue_seconds += perf_counter() - started_at
 
 
-async def run_steps(scheduler: Scheduler, usage: RequestUsage, steps: Steps[T]) -> T:
+async def run_steps[T](scheduler: Scheduler, usage: RequestUsage, steps: Steps[T]) -> T:
     """Runs a computation of any length. Its first step runs immediately."""
     try:
         while True:

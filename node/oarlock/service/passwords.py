@@ -19,8 +19,6 @@ Details of safety rule 36 (replicated permissions):
 * A user with a password also accepts a certificate, but only from a client CA.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hmac
@@ -32,7 +30,7 @@ from functools import partial
 from hashlib import sha256
 from math import inf
 from time import perf_counter
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 import bcrypt
 
@@ -80,7 +78,7 @@ def session_token(user: Token | None, password: bytes) -> str | None:
 
 
 @dataclass(slots=True, eq=False)
-class _Job(Generic[T]):
+class _Job[T]:
     """A computation for a worker thread. It is skipped if nobody is waiting for it when its turn comes."""
 
     compute: Callable[[], T]
@@ -230,7 +228,7 @@ def _has_room(on_member: int, of_source: int, on_connection: int) -> bool:
     return on_member < MAX_WAITING + (MAX_WAITING // 4 if on_connection < LIGHT_WAITING else 0)
 
 
-def _take_shortcut(entries: dict[str, tuple[bytes, T]], name: str, fingerprint: bytes) -> T | None:
+def _take_shortcut[T](entries: dict[str, tuple[bytes, T]], name: str, fingerprint: bytes) -> T | None:
     """Returns the user's entry if it belongs to the same password. A different password deletes the entry."""
     if name not in entries:
         return None

@@ -1,7 +1,5 @@
 """Defines `Store`, the entry point of the service."""
 
-from __future__ import annotations
-
 from oarlock.service.consensus import Consensus
 from oarlock.service.kv.batch_reads import BatchReads
 from oarlock.service.kv.batch_writes import BatchWrites

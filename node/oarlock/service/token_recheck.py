@@ -10,8 +10,6 @@ Details of safety rule 36 (replicated permissions):
   overview must never contain keys, values or token names.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,10 +1,8 @@
 """Defines the argument and result types of the service."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from hashlib import sha256
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final, TypeVar
 
 from msgspec import Struct, msgpack
 
@@ -77,7 +75,7 @@ class BatchIncrement(Struct, frozen=True, array_like=True, tag=3, gc=False):
     ttl_ms: int = 0
 
 
-Write: TypeAlias = BatchPut | BatchDelete | BatchIncrement
+type Write = BatchPut | BatchDelete | BatchIncrement
 _encoder: Final = msgpack.Encoder(enc_hook=lambda error: error.code)
 
 
@@ -161,7 +159,7 @@ class LockResult(Struct, frozen=True):
 # raises the corresponding error.
 
 
-class PreparedWrite(Struct, Generic[T], frozen=True):
+class PreparedWrite[T](Struct, frozen=True):
     payload: bytes
     idempotency_key: str
     fingerprint: bytes
@@ -169,7 +167,7 @@ class PreparedWrite(Struct, Generic[T], frozen=True):
     finish: Callable[[Result], T]
 
 
-class PreparedRead(Struct, Generic[T], frozen=True):
+class PreparedRead[T](Struct, frozen=True):
     """A read that is ready to run.
 
     `finish` performs the read. Its argument is the index of the last log entry that the member has applied. `finish`
@@ -179,10 +177,10 @@ class PreparedRead(Struct, Generic[T], frozen=True):
     finish: Callable[[int], T]
 
 
-class PreparedKeepalive(Struct, Generic[T], frozen=True):
+class PreparedKeepalive[T](Struct, frozen=True):
     request: bytes
     token_number: int
     finish: Callable[[Result], T]
 
 
-Prepared: TypeAlias = PreparedWrite[T] | PreparedRead[T] | PreparedKeepalive[T]
+type Prepared[T] = PreparedWrite[T] | PreparedRead[T] | PreparedKeepalive[T]

@@ -1,7 +1,5 @@
 """Manages users and roles, and logs users in. Every method can raise UserError or RequestError."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from oarlock.base.system import usable_cores

@@ -4,8 +4,6 @@ When the disk is full, the member deletes the ballast to get the space that it n
 failures and full disks).
 """
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 

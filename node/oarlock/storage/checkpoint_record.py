@@ -10,8 +10,6 @@ Invariants (safety rule 46, checkpoints):
 * From the start of `store` until it has returned, a restart may find either the old or the new record.
 """
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 from typing import NamedTuple

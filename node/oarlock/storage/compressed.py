@@ -8,12 +8,10 @@ Invariants:
 * The uncompressed file is deleted only after the compressed file is durable and matches the snapshot's digest.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
-import sys
 from collections.abc import Iterator
+from compression import zstd
 from contextlib import closing
 from pathlib import Path
 
@@ -21,11 +19,6 @@ from oarlock.base.unreadable_blocks import UnreadableBlock
 from oarlock.raft.types import SnapshotMeta
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.filesystem import CHUNK_BYTES, FileSystem
-
-if sys.version_info >= (3, 14):
-    from compression import zstd as zstd
-else:
-    from backports import zstd as zstd
 
 STEP_BYTES = 4 << 20  # The number of uncompressed bytes in one zstd frame.
 _OPTIONS: dict[int, int] = {zstd.CompressionParameter.compression_level: 1, zstd.CompressionParameter.checksum_flag: 1}

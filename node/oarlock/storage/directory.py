@@ -11,8 +11,6 @@ Invariants:
   overwriting the pages of a checkpoint (safety rule 21, state file reuse).
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import threading
@@ -120,7 +118,7 @@ class DataDirectory:
         """
         try:
             identity = decode_identity(read_file(files, path / "identity"))
-        except (FileNotFoundError, StorageError):
+        except FileNotFoundError, StorageError:
             return None
         return cls(path, files, -1, identity, RepairRecord(identity.node_id), False, random_incarnation)
 

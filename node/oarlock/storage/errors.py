@@ -1,7 +1,5 @@
 """Defines the exceptions of the storage layer. The class of an error determines what the caller may do next."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -9,8 +9,6 @@ Invariants:
   the kernel is out of file descriptors or memory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os
@@ -196,13 +194,13 @@ class RealFiles:
     def has_name(self, handle: int, path: Path) -> bool:
         try:
             return os.path.samestat(os.fstat(handle), path.stat())
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return False
 
     def exists(self, path: Path) -> bool:
         try:
             os.lstat(path)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return False
         return True
 

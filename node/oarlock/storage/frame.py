@@ -14,8 +14,6 @@ Invariants:
     watermark | previous CRC | length | payload CRC | CRC
 """
 
-from __future__ import annotations
-
 from struct import Struct as Layout
 from typing import NamedTuple
 
@@ -140,7 +138,7 @@ def decode_frame(data: bytes, header: Header, base: int = 0) -> Frame | None:
         return None
     try:
         frame = _decoder.decode(payload)
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except msgspec.MsgspecError, UnicodeDecodeError:
         return None
     return frame if len(frame.entries) == header.entries else None
 

@@ -12,8 +12,6 @@ Invariants:
   release would finish that bootstrap without enabling authentication (safety rule 36, replicated permissions).
 """
 
-from __future__ import annotations
-
 import re
 
 import msgspec

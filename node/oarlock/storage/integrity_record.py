@@ -5,8 +5,6 @@ that block is the traceback of a fatal signal. A missing or torn record counts a
 the damage again. Earlier releases delete the record as an unknown file.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 
@@ -41,7 +39,7 @@ def read_record(state: Path) -> tuple[IntegrityRecord, str]:
             record = msgspec.json.decode(body, type=IntegrityRecord)
             if record.file == state.name:
                 return record, data[BLOCK_BYTES:].decode(errors="replace")
-    except (FileNotFoundError, UnreadableBlock, msgspec.DecodeError):
+    except FileNotFoundError, UnreadableBlock, msgspec.DecodeError:
         pass
     return IntegrityRecord(state.name), ""
 

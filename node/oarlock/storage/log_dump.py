@@ -4,8 +4,6 @@ This module never modifies the log and does not check its consistency. Only `rec
 may use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -6,8 +6,6 @@ Invariants (safety rule 48, log tail):
 * Every frame is checked when it is read. The lock is never held during file I/O, so a read cannot delay an append.
 """
 
-from __future__ import annotations
-
 import threading
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence

@@ -10,8 +10,6 @@ automatically.
 A quarantine is renamed before it is deleted, so that a crash cannot leave a partial quarantine behind.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from pathlib import Path
 from typing import NamedTuple
@@ -96,7 +94,7 @@ def read_quarantine(data_dir: Path, name: str, files: FileSystem) -> Quarantine:
             reason = msgspec.json.decode(
                 verify_checksum(read_file(files, data_dir / name / "reason"), "the reason"), type=QuarantineReason
             )
-        except (Corrupt, msgspec.MsgspecError):
+        except Corrupt, msgspec.MsgspecError:
             reason = None
     return Quarantine(name, reason, _size(data_dir / name, files))
 

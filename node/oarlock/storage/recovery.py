@@ -31,8 +31,6 @@ Details of safety rule 48 (log tail):
 * Without a checkpoint, the newest intact snapshot determines which frames recovery may skip.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ The file exists only while a comparison, an alarm or a revision jump is pending.
 file, so that an earlier release neither deletes nor rewrites it. See safety rule 51 (damage never spreads).
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec
@@ -48,7 +46,7 @@ def read_repair_record(directory: Path, files: FileSystem, node_id: NodeId) -> R
         return RepairRecord(node_id)
     try:
         return msgspec.json.decode(verify_checksum(read_file(files, path), NAME), type=RepairRecord)
-    except (Corrupt, msgspec.MsgspecError):
+    except Corrupt, msgspec.MsgspecError:
         return RepairRecord(node_id, alarm="the record of a repair is damaged, so that repair may have changed results")
 
 

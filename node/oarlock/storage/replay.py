@@ -13,8 +13,6 @@ Invariants:
   If segment 1 were deleted and the result were not stored, recovery could not tell whether entries 5 and 6 are valid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from oarlock.raft.log import memory_of

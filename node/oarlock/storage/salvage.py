@@ -8,8 +8,6 @@ Invariants:
 * An entry counts as committed only if no unreadable frame can have replaced it.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

@@ -8,8 +8,6 @@ Invariants:
 * A segment's nonce is random and is never reused (safety rule 2, torn tail or corruption).
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Generator
@@ -136,9 +134,7 @@ class Segment:
         self.anchored = self.anchored or bool(frame.entries) or (frame.marker is not None and not keeps_tail)
 
 
-def read_frames(
-    files: FileSystem, segment: Segment, offset: int, limit: int
-) -> Generator[tuple[Header, Frame], None, None]:
+def read_frames(files: FileSystem, segment: Segment, offset: int, limit: int) -> Generator[tuple[Header, Frame]]:
     """Yields the frames between two offsets, and stops before a frame that is invalid or does not follow the last.
 
     Only one frame and READ_BYTES are in memory at a time. Raises OSError.
@@ -166,7 +162,7 @@ def read_frames(
 
 def readable_frames(
     files: FileSystem, segment: Segment, offset: int, limit: int
-) -> Generator[tuple[Header, Frame | None], None, None]:
+) -> Generator[tuple[Header, Frame | None]]:
     """Works like `read_frames`, but continues after damage. The frame is None if only its header is valid."""
     while offset < limit and (found := _next_header(files, segment, offset, limit)) is not None:
         offset = found.position.offset

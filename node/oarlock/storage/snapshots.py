@@ -19,8 +19,6 @@ Details of safety rule 19 (snapshot retention):
   unless space is short.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import threading
@@ -125,7 +123,7 @@ def readable_metas(directory: Path, files: FileSystem) -> list[SnapshotMeta]:
         if _NAME.fullmatch(name):
             try:
                 metas.append(decode_meta(read_file(files, directory / name / META_FILE)))
-            except (Corrupt, NewerFormat, FileNotFoundError):
+            except Corrupt, NewerFormat, FileNotFoundError:
                 continue
     return metas
 
@@ -168,7 +166,7 @@ class SnapshotStore:
                     meta = decode_meta(read_file(self._files, self._directory / name / META_FILE))
                     if _order(meta) != (int(match[1]), int(match[2])):
                         raise Corrupt(f"the name {name} does not match the snapshot {meta.term}-{meta.index}")
-                except (Corrupt, FileNotFoundError):
+                except Corrupt, FileNotFoundError:
                     self._mark_damaged(name)
                     continue
                 metas.append(meta)
@@ -271,7 +269,7 @@ class SnapshotStore:
             return compressed.matches(compressed.compressed_path(self.path(meta)), meta, self._files)
         try:
             return digest_file(self.path(meta), self._files) == (meta.digest, meta.size_bytes)
-        except (FileNotFoundError, UnreadableBlock):
+        except FileNotFoundError, UnreadableBlock:
             return False
 
     def mark_damaged(self, meta: SnapshotMeta) -> None:

@@ -1,7 +1,5 @@
 """Presents a recovered log that is too long for memory as a sequence of entries (safety rule 48, log tail)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import overload
 

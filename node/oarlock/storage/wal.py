@@ -21,14 +21,12 @@ Details of safety rules 2 (torn tail or corruption) and 5 (disk failures and ful
   creates a shorter segment, so that deletes can still be logged.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import secrets
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from oarlock.base.unreadable_blocks import UnreadableBlock
 from oarlock.raft.types import HardState
@@ -63,9 +61,9 @@ SEGMENT_BYTES = 64 * 1024 * 1024
 _WATERMARK_BYTES = 1024
 _SHORT_SEGMENT_BYTES = 1 << 20
 
-_Bytes: TypeAlias = bytes  # Inside Wal, the name `bytes` refers to a method.
-_Flagged: TypeAlias = tuple[Frame, bool]  # A frame and its `keeps_tail` flag.
-NewNonce: TypeAlias = Callable[[], _Bytes]
+type _Bytes = bytes  # Inside Wal, the name `bytes` refers to a method.
+type _Flagged = tuple[Frame, bool]  # A frame and its `keeps_tail` flag.
+type NewNonce = Callable[[], _Bytes]
 
 
 def random_nonce() -> bytes:

@@ -3,8 +3,6 @@
 The functions take and return PEM. They receive the current time as an argument and do not access any file.
 """
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 from collections.abc import Sequence
@@ -41,7 +39,7 @@ def key_matches(pair: KeyPair) -> bool:
     try:
         certificate = parse_certificates(pair.certificate)[0]
         return certificate.public_key() == serialization.load_pem_private_key(pair.key, None).public_key()
-    except (ValueError, TypeError, UnsupportedAlgorithm):  # An encrypted key raises TypeError.
+    except ValueError, TypeError, UnsupportedAlgorithm:  # An encrypted key raises TypeError.
         return False
 
 
@@ -85,7 +83,7 @@ def chain_expiry(certificate: bytes, authorities: bytes) -> datetime.datetime | 
 def _has_signed(authority: x509.Certificate, certificate: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         return False
     return True
 

@@ -4,8 +4,6 @@ The module runs an in-memory handshake, in which OpenSSL itself decides whether 
 therefore the same as on a real connection.
 """
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import ssl

@@ -8,18 +8,16 @@ authentication is disabled. A certificate from `--tls-token-ca` never does: it c
   same name, their certificates get the lesser access.
 """
 
-from __future__ import annotations
-
 import ssl
 import time
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
 if TYPE_CHECKING:
     import asyncio
 
-_DistinguishedName: TypeAlias = frozenset[tuple[str, str]]
+type _DistinguishedName = frozenset[tuple[str, str]]
 _TOKEN_ISSUERS: Final[WeakKeyDictionary[ssl.SSLContext, frozenset[_DistinguishedName]]] = WeakKeyDictionary()
 
 

@@ -8,8 +8,6 @@ Invariants:
 * An error names the file, and includes the certificate's names and expiry date where they are relevant.
 """
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import errno
@@ -348,7 +346,7 @@ def split_certificates(pem: bytes) -> tuple[bytes, ...]:
 
     try:
         return tuple(certificate.public_bytes(Encoding.PEM) for certificate in x509.load_pem_x509_certificates(pem))
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return ()
 
 
@@ -428,11 +426,11 @@ def _explain_pair_error(files: TlsFiles, pem: TlsPem, error: OSError) -> str:
     certificate, *others = parse_certificates(pem.certificate)
     try:
         expected = certificate.public_key()
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return f"{files.certificate} contains a certificate that is damaged or has an unsupported type of key"
     try:
         key = load_pem_private_key(pem.key, None, unsafe_skip_rsa_key_validation=True)  # It is only compared.
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         return f"{files.key} contains a private key that is damaged, incomplete or of an unsupported type"
     if key.public_key() != expected:
         order = "; the member's own certificate must be the first in that file" if others else ""

@@ -6,8 +6,6 @@ Invariants:
 * An error names the file and the cause, and never quotes the content.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

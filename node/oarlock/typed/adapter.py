@@ -1,7 +1,5 @@
 """Adapts a subclass of `Machine` to the `StateMachine` protocol that members run (`machine/interface.py`)."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any

@@ -17,8 +17,6 @@ Details of safety rules 24 (non-blocking apply) and 40 (execution on the leader)
   before that version run on the event loop, and cannot be sliced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from functools import cached_property
 

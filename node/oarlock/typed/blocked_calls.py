@@ -9,8 +9,6 @@ If a command holds the GIL for too long, nothing else in the process can run, so
 the member rejects all calls of that command for BLOCK_MS.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Encodes a call to a command for the leader, and converts the command's result to a return value or an exception."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from hashlib import blake2b
 from typing import Any

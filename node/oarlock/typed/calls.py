@@ -1,7 +1,5 @@
 """Defines the decorators `@command` and `@query`, as well as the class `Call`, which describes a decorated method."""
 
-from __future__ import annotations
-
 import decimal
 import functools
 import inspect
@@ -25,7 +23,7 @@ class MethodMark(NamedTuple):
 
 
 @overload
-def command(function: F, /) -> F: ...
+def command[F: Callable[..., Any]](function: F, /) -> F: ...
 @overload
 def command(*, since: int = 1, every: float | timedelta | None = None) -> Callable[[F], F]: ...
 def command(
@@ -60,7 +58,7 @@ def command(
     return _mark_method(function, MethodMark("command", since, seconds))
 
 
-def query(function: F, /) -> F:
+def query[F: Callable[..., Any]](function: F, /) -> F:
     """Marks a method of a `Machine` as a query, which reads the state.
 
     A query runs only on the member that receives it, and is not written to the log. A query may raise `Rejected`.
@@ -77,8 +75,7 @@ def query(function: F, /) -> F:
     To abort a query, the member raises an exception in its next read of the state, or in a loop or recursion that runs
     for another half second. Keep `finally` clauses short, and do not read the state in them. A query keeps its thread
     while it blocks, runs only C code, or catches `BaseException` and continues, but its caller still receives
-    `query_timeout`. Interrupting a loop needs `ctypes` on Python 3.11, and otherwise a free `sys.monitoring` tool ID
-    from 2 to 5.
+    `query_timeout`. Interrupting a loop needs a free `sys.monitoring` tool ID from 2 to 5.
     """
     return typing.cast(F, _mark_method(function, MethodMark("query", 1)))
 
@@ -145,7 +142,7 @@ def _remedy(method: object) -> str:
     return f"it is a @{mark.kind}; call it as a {mark.kind}, and check that this version of the class defines it"
 
 
-def accepts_command_keyword(do: F) -> F:
+def accepts_command_keyword[F: Callable[..., Any]](do: F) -> F:
     """Lets `do(command=Bank.open, who="ann")` work, although the parameter `command` is positional-only.
 
     In a call such as `do(Shell.run, command="ls")`, the method is already given by position. The keyword `command` is

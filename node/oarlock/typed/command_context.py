@@ -1,7 +1,5 @@
 """Defines `Context`, through which commands and queries access the time, a unique ID, random numbers and timers."""
 
-from __future__ import annotations
-
 import random
 import secrets
 from collections.abc import Callable, Mapping

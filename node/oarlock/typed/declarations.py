@@ -4,12 +4,11 @@ Names are resolved by Python's normal attribute lookup, so mixins, several bases
 invalid class is rejected with a TypeError that names the attribute and states what to change.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import sys
 import typing
+from annotationlib import Format, get_annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, NamedTuple
@@ -175,16 +174,12 @@ def _own_annotations(cls: type) -> dict[str, Any]:
 
     If an annotation refers to a name that is not defined yet, it is returned as a string.
     """
-    if sys.version_info >= (3, 14):  # Annotations are evaluated on demand, so they may use names that are undefined.
-        from annotationlib import Format, get_annotations
-
-        try:
-            return get_annotations(cls)
-        except NameError:
-            texts = get_annotations(cls, format=Format.STRING)
-            values = get_annotations(cls, format=Format.FORWARDREF)
-            return {name: texts[name] if _is_unresolved(value) else value for name, value in values.items()}
-    return inspect.get_annotations(cls)
+    try:
+        return get_annotations(cls)
+    except NameError:
+        texts = get_annotations(cls, format=Format.STRING)
+        values = get_annotations(cls, format=Format.FORWARDREF)
+        return {name: texts[name] if _is_unresolved(value) else value for name, value in values.items()}
 
 
 def _is_unresolved(declared: Any) -> bool:

@@ -1,7 +1,5 @@
 """Defines `Machine`, the base class of a user's state machine."""
 
-from __future__ import annotations
-
 import decimal
 import sys
 from typing import Any, ClassVar, Self

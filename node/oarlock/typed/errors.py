@@ -1,7 +1,5 @@
 """Defines the errors that Oarlock raises inside a user's command, query or migration."""
 
-from __future__ import annotations
-
 from oarlock.errors import Error
 
 

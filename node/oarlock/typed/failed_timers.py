@@ -1,7 +1,5 @@
 """Defines the objects through which embedded members and tests list, retry and discard failed timers."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A member exits if a command holds the GIL for too long. The command is found in 
 wrote before the exit.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 import time

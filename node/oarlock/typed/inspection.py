@@ -4,8 +4,6 @@
 * If this member's class cannot decode a row, for example during an upgrade, the row is shown as untyped data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final, NamedTuple
@@ -136,7 +134,7 @@ def _read_page(
 def _key_json(field: TableField, keys: Results, encoded: bytes) -> msgspec.Raw:
     try:
         key = field.decode_key(encoded)
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         key = key_codec.decode(encoded)
     return msgspec.Raw(keys.value_json(key))
 

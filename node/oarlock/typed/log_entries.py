@@ -9,10 +9,8 @@ a `CommandEntry` appears in the log only for a call that the leader did not exec
 state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -20,7 +18,7 @@ from msgspec import Struct
 UNDECODABLE: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 """The errors that the functions in this module raise for malformed data."""
 
-Writes: TypeAlias = list[tuple[bytes, bytes | None]]
+Writes = list[tuple[bytes, bytes | None]]
 """The key and the new value of each changed row, in order. None deletes the row."""
 
 

@@ -3,8 +3,6 @@
 The metadata consists of the counters, the schema of the active class version, and the ID of the last applied execution.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -4,13 +4,11 @@ A cursor is the key of an index entry without the index's prefix, followed by a 
 checksum covers the prefix too, so it detects both a truncated cursor and the cursor of a different index.
 """
 
-from __future__ import annotations
-
 import base64
 import zlib
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 from oarlock.errors import Rejected
 
@@ -21,7 +19,7 @@ _CHECKSUM_BYTES = 4
 
 
 @dataclass(frozen=True)
-class Page(Generic[K, V]):
+class Page[K, V]:
     """One page of the rows of an index, as returned by `Index.page`. A query can return it as `Page[int, Job]`."""
 
     items: list[tuple[K, V]]

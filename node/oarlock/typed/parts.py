@@ -6,8 +6,6 @@ member applies the command's `Executed` record, which follows the parts. If a le
 parts, the next `Executed` record discards them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

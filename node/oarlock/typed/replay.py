@@ -4,8 +4,6 @@ That is possible from cluster version 3 on, because each entry then holds its ro
 leader). The member that restores the result checks its class against the stored schema.
 """
 
-from __future__ import annotations
-
 from oarlock.machine.interface import Trees
 from oarlock.typed.adapter import TypedMachine
 from oarlock.typed.apply_session import TypedSession

@@ -3,8 +3,6 @@
 This module does not need the user's class, so a backup can be inspected without the program that wrote it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from hashlib import sha256
 

@@ -3,8 +3,6 @@
 Nothing here is replicated. The command thread updates the statistics, and the event loop only reads them.
 """
 
-from __future__ import annotations
-
 import decimal
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Copies the readable rows of a custom state machine, without its class. See `machine/integrity/salvage.py`."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from oarlock.machine.errors import WrongState

@@ -3,13 +3,11 @@
 The LMDB key of a row is `<field name> 0x00 <encoded key>`. A `Value` is stored as a row with an empty encoded key.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import typing
 from collections.abc import Iterator, MutableMapping
-from typing import Any, Generic, TypeAlias, TypeVar, overload
+from typing import Any, TypeVar, overload
 
 from oarlock.codec import Codec, exact_schema_of, schema_of
 from oarlock.codec.legacy.fallback import LegacyFallbackCodec
@@ -23,7 +21,7 @@ V = TypeVar("V")
 T = TypeVar("T")
 D = TypeVar("D")
 
-Prefix: TypeAlias = str | bytes | tuple[Any, ...]
+type Prefix = str | bytes | tuple[Any, ...]
 
 
 class Table(MutableMapping[K, V]):
@@ -214,7 +212,7 @@ def keys_between(rows: Rows, low: bytes, high: bytes, limit: int | None, *, reve
         count += 1
 
 
-class Value(Generic[T]):
+class Value[T]:
     """A single replicated, durable value. Declare it in a `Machine`, with its type and its initial value:
 
         transfers: Value[int] = Value(0)

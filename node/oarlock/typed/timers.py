@@ -8,8 +8,6 @@ A timer is therefore also created or removed atomically with the other changes o
 !periodic 0x00 <command name>                      the cluster time of the last run of a periodic command
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 from typing import Any, Final

@@ -4,8 +4,6 @@ An exception is itself user code. It may lack the attributes of its base class, 
 raise, and its text may not be valid Unicode. The functions in this module tolerate all of that.
 """
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Callable

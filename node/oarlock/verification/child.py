@@ -4,8 +4,6 @@ The arguments are the name of the state machine and those of its trees. The proc
 and prints a `Verdict`. It creates no files.
 """
 
-from __future__ import annotations
-
 import sys
 
 import msgspec

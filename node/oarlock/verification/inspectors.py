@@ -1,7 +1,5 @@
 """Selects the inspector for the name of the state machine that a file records."""
 
-from __future__ import annotations
-
 from oarlock.kv import KvMachine
 from oarlock.machine.interface import Inspector
 

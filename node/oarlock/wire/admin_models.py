@@ -5,8 +5,6 @@ It also does not accept `true` as a number. Unknown fields in responses are igno
 the responses of a newer member.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated, Literal, Self
 

@@ -3,8 +3,6 @@
 The writer and the reader may be of different versions, so unknown fields are ignored.
 """
 
-from __future__ import annotations
-
 from pydantic import BaseModel, ConfigDict
 
 

@@ -1,7 +1,5 @@
 """Defines the request and response bodies for managing authentication, client tokens and their permissions."""
 
-from __future__ import annotations
-
 from typing import Annotated, Self
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator

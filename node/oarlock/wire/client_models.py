@@ -3,8 +3,6 @@
 Unknown fields in responses are ignored, so that an older client can read the responses of a newer member.
 """
 
-from __future__ import annotations
-
 from pydantic import BaseModel, ConfigDict
 
 from oarlock.wire.admin_models import Role, State

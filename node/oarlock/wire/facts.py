@@ -8,8 +8,6 @@ Details of safety rule 59 (working voters):
 * A block by the disk takes precedence over the loss of contact that it causes.
 """
 
-from __future__ import annotations
-
 from oarlock.cluster.problems import SLOW_SYNC_SECONDS
 from oarlock.cluster.remedies import DISK_IS_FULL
 from oarlock.wire.admin_models import FactsModel, State, StatusResponse

@@ -4,8 +4,6 @@ The operator's conditions, `kubectl raft doctor` and the overview all apply thes
 have the same statuses. Any token may read the overview, so no symptom quotes stored data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import NamedTuple

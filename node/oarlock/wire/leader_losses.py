@@ -3,8 +3,6 @@
 A cause is a string, because a later release may report causes that this release does not know.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -4,8 +4,6 @@ Callers and prefixes are text that clients chose, so a viewer must escape them. 
 appears as a backslash, an `x` and two hexadecimal digits.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

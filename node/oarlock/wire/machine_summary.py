@@ -4,8 +4,6 @@ The overview, the status commands and the operator all use this summary. Any tok
 omits the reason for a failed activation, which can quote a stored key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pydantic import BaseModel, ConfigDict

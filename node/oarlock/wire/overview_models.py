@@ -4,8 +4,6 @@ Unknown fields are ignored, and most enumerations are plain strings, so that an 
 newer member. Times are Unix times in milliseconds on the responding member's clock.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from pydantic import BaseModel, ConfigDict

@@ -1,7 +1,5 @@
 """Defines the error body that all ports use, which follows RFC 9457 problem details (`application/problem+json`)."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from pydantic import BaseModel, ConfigDict

@@ -4,8 +4,6 @@ The command and the operator both check this before they remove a voter, because
 state since. See safety rule 13 (unique peer URLs and promotion).
 """
 
-from __future__ import annotations
-
 from oarlock.wire.admin_models import State, StatusResponse
 
 _ACTIVE_STATES = (State.PARTICIPATING, State.LAGGING, State.ISOLATED)  # A learner is always Lagging.

@@ -1,7 +1,5 @@
 """Defines the response of `GET /v1/usage`, which is also the JSON output of `oarlock usage`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import UNSET, Struct, UnsetType

@@ -10,8 +10,6 @@ Details of safety rule 59 (working voters):
 * A successor is the most up-to-date unimpaired voter that the leader hears.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Container, Mapping
 from dataclasses import dataclass, field

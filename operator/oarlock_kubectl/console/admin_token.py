@@ -1,7 +1,5 @@
 """Finds the token with which `kubectl raft console` signs the browser in."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """Implements `kubectl raft console`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Parses and encodes the few parts of HTTP/1.1 that the console's relay needs. This module is pure."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from http import HTTPStatus

@@ -4,8 +4,6 @@ Every request is checked, because a browser reuses a connection for all pages. O
 only signed-in requests or only anonymous requests, because a client certificate applies to the whole connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -45,8 +43,6 @@ class Relay:
             self._last_error = str(e)
         except _DISCONNECTED:
             pass  # The client sent no request.
-        except asyncio.CancelledError:
-            pass  # The command is exiting, and Python 3.11 logs a traceback for a canceled connection handler.
         finally:
             writer.close()
 

@@ -11,8 +11,6 @@ gets the credentials, and every other request reaches the member anonymously.
 * The Host header must name a loopback host, which protects against DNS rebinding.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Callable

@@ -4,8 +4,6 @@
 * After a connection fails, the next connection uses a new port forward, preferably to a different Pod.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import ssl
@@ -118,7 +116,7 @@ class Tunnel:
         try:
             writer.write(Request("GET", path, tuple(headers.items())).encode())
             return await asyncio.wait_for(_read_response(reader), CONNECT_SECONDS)
-        except (OSError, ValueError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
+        except OSError, ValueError, asyncio.IncompleteReadError, asyncio.LimitOverrunError:
             self.abandon(route)
             return None
         finally:
@@ -161,7 +159,7 @@ class Tunnel:
         try:
             anonymous.load_verify_locations(cadata=authority)
             context.load_verify_locations(cadata=authority)
-        except (OSError, ValueError, TypeError):
+        except OSError, ValueError, TypeError:
             raise CommandError(f"the ConfigMap {config_map} is missing, or has no CA certificate in ca.crt") from None
         if self._certificate is not None:
             try:

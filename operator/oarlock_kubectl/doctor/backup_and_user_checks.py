@@ -1,7 +1,5 @@
 """Checks the conditions of a cluster's backups, schedules and users. Each check is pure and yields its findings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 

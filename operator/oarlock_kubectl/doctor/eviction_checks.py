@@ -1,7 +1,5 @@
 """Explains why a Node drain waits. Each check is pure and yields its findings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from oarlock.wire.voters import Standing

@@ -1,7 +1,5 @@
 """Defines a finding of `doctor`: a problem, the evidence for it, and the commands that help to fix it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from oarlock.cluster.problems import Problem

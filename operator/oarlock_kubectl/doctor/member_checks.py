@@ -1,7 +1,5 @@
 """Checks what the members report about themselves and each other. Each check is pure and yields its findings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 

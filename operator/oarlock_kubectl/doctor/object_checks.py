@@ -1,7 +1,5 @@
 """Checks the state that Kubernetes reports for Pods, volumes and Nodes. Each check is pure and yields its findings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import datetime

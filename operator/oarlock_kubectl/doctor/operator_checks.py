@@ -1,7 +1,5 @@
 """Checks whether an operator manages the cluster, and if not, why. Each check is pure and yields its findings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 

@@ -4,8 +4,6 @@ A command that cannot be undone, or that is not always right, ends with a shell 
 tests/operator/kubectl/test_advice.py applies the commands, and requires a healthy cluster afterward.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

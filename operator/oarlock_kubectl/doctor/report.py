@@ -1,7 +1,5 @@
 """Runs the checks of `kubectl raft doctor`, and lists the most serious findings first. This module is pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from oarlock.cluster.problems import CATALOG, COMMIT_STALLED, LEADER_UNREACHABLE

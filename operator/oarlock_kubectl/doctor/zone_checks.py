@@ -1,7 +1,5 @@
 """Reports a zone whose failure would end the quorum, if the members could avoid that. This module is pure."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

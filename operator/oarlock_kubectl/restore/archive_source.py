@@ -1,7 +1,5 @@
 """Resolves a point of an archive for `kubectl raft restore`, and proves in a temporary Pod that it is restorable."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime

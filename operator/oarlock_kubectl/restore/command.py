@@ -4,8 +4,6 @@ The operator performs the restore, and the command only waits for it. The comman
 again.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Mapping
@@ -214,7 +212,7 @@ def _follow_restore(kubectl: Kubectl, cluster: ReadOnlyManifest, end: float, out
     before = Status.model_validate(cluster.get("status") or {}).restore
     try:
         final_status = RecoveryTracker(kubectl, name, uid, end).until(lambda status: _has_ended(status, before))
-    except (CommandError, KeyboardInterrupt):
+    except CommandError, KeyboardInterrupt:
         print_note(
             "if the restore finishes after this command exits, remove spec.bootstrap with: "
             f"{format_cleanup_command(name)}"

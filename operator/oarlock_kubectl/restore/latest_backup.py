@@ -4,8 +4,6 @@ The newest backup might belong to a cluster that the user did not mean. In that 
 raises an error that lists the choices.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

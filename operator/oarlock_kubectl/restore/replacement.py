@@ -7,8 +7,6 @@ An existing cluster or its volumes are deleted only when three conditions hold:
 * The manifest of the new RaftCluster has been saved to a file.
 """
 
-from __future__ import annotations
-
 import json
 import tempfile
 import time

@@ -5,8 +5,6 @@ restore under the original's name therefore states them, so that its application
 applications yet, so it omits whatever its original omits. See safety rule 64 (secure defaults).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Resolves the source of `kubectl raft restore`: a RaftBackup, a location, or the latest backup in a store."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace

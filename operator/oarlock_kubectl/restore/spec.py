@@ -3,8 +3,6 @@
 The revision options of the restore follow safety rule 35 (revision jump).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

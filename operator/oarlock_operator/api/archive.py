@@ -1,7 +1,5 @@
 """Defines `spec.archive`, its status, and the point of an archive that a restore starts from."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from pydantic import Field

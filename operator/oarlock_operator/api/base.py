@@ -3,8 +3,6 @@
 Unknown fields are ignored instead of rejected, because a newer operator may have stored the object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any
 

@@ -7,8 +7,6 @@
   compete with an admission policy that changes a value.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 

@@ -3,8 +3,6 @@
 The field names are a public API and must never change.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from pydantic import Field

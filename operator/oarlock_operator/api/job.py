@@ -1,7 +1,5 @@
 """Defines `spec.job`, the Pod settings of the Jobs that take, look up, delete and restore backups."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import Field

@@ -4,8 +4,6 @@ A source has the same fields as a peer of a Kubernetes NetworkPolicy. An empty l
 empty `from` list in a NetworkPolicy admits everybody.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from pydantic import Field

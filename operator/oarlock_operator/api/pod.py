@@ -4,8 +4,6 @@ The fields have the same names and types as in a Pod spec. Users cannot override
 `OARLOCK_*` variables that the operator needs. The API server rejects a RaftCluster that tries to override them.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from pydantic import ConfigDict, Field, WithJsonSchema

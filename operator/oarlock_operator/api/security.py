@@ -5,8 +5,6 @@ without anyone's intent. Only protections are carried over. An opt-out applies o
 record can never turn a protection off. See safety rule 64 (secure defaults).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import TypeVar
@@ -66,7 +64,9 @@ def fill_omitted(stated: Security, earlier: Security) -> Security:
     )
 
 
-def _fill_section(stated: _Section | None, kept: _Section | None, *fields: str) -> _Section | None:
+def _fill_section[Section: (Tls, NetworkPolicySettings)](
+    stated: _Section | None, kept: _Section | None, *fields: str
+) -> _Section | None:
     if stated is None or kept is None:
         return stated or kept
     return stated.model_copy(update={name: getattr(kept, name) for name in fields if getattr(stated, name) is None})

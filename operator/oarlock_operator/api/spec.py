@@ -5,8 +5,6 @@ these changes could make an existing RaftCluster impossible to correct or delete
 a change, it reports the problem in a condition.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal
 

@@ -8,8 +8,6 @@ resourceVersion as a precondition. The write therefore fails if the RaftCluster 
 decision. The operator reads the field back before it acts on the decision.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated, Literal
 

@@ -6,8 +6,6 @@
 * Only an empty `encryptTo` ends the encryption. If the field is omitted, the Deployment keeps its keys.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping

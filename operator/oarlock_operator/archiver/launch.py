@@ -4,8 +4,6 @@ A backup tool can start a copied Deployment before the operator sees it. That Po
 credentials and owner name, so it must not run (safety rule 38, copy isolation).
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

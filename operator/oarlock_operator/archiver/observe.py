@@ -6,8 +6,6 @@
 * The times and the message of a report change at most once a minute, because each change is a status write.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 
@@ -40,7 +38,7 @@ async def fetch_status_over_http(client: httpx.AsyncClient, ip: str) -> Archiver
     try:
         response = await client.get(url, timeout=TIMEOUT_SECONDS, headers={"Connection": "close"})
         return ArchiverStatus.model_validate_json(response.raise_for_status().content)
-    except (httpx.HTTPError, ValidationError):
+    except httpx.HTTPError, ValidationError:
         return None
 
 

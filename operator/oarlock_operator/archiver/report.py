@@ -1,7 +1,5 @@
 """Derives `status.archive` and the condition Archiving from the archiver's Pod and its response. It is pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from oarlock.cluster.timelines import split_timeline, timeline_name

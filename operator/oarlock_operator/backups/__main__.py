@@ -5,8 +5,6 @@ its result to the Pod's termination message, and reports its progress over HTTP 
 deletes any partially written file and exits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal
@@ -56,7 +54,7 @@ class ProgressServer:
                 await reader.readuntil(b"\r\n\r\n")
                 writer.write(head.encode() + b"Connection: close\r\n\r\n" + body)
                 await writer.drain()
-        except (OSError, EOFError, TimeoutError, asyncio.LimitOverrunError):
+        except OSError, EOFError, TimeoutError, asyncio.LimitOverrunError:
             pass
         finally:
             writer.close()

@@ -8,8 +8,6 @@
 * If the final backup can no longer be taken, or is unchecked, the PVCs are kept regardless of the spec.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 The writer and the reader may be of different versions, so unknown fields are ignored.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any, Literal
 from urllib.parse import urlencode

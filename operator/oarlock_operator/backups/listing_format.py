@@ -4,8 +4,6 @@ A termination message holds only 4 KiB, so the list goes to the log. The list is
 only about 10 MiB of a log.
 """
 
-from __future__ import annotations
-
 import base64
 import zlib
 from collections.abc import Iterable

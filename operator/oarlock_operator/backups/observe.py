@@ -1,7 +1,5 @@
 """Reads the Kubernetes objects that are needed to reconcile the backups of a namespace."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
@@ -124,7 +122,7 @@ async def fetch_progress_over_http(client: httpx.AsyncClient, ip: str) -> JobPro
         async with asyncio.timeout(PROGRESS_SECONDS):
             response = await client.get(f"http://{host}:{names.PROGRESS_PORT}/")
         return JobProgress.model_validate_json(response.content)
-    except (httpx.HTTPError, TimeoutError, ValidationError):
+    except httpx.HTTPError, TimeoutError, ValidationError:
         return None
 
 
@@ -138,7 +136,7 @@ async def _list_if_served(kube: Kube, kind: str, namespace: str) -> list[Manifes
         return []
 
 
-def _parse_valid_objects(listed: list[Manifest], read: Callable[[Manifest], _Parsed]) -> list[_Parsed]:
+def _parse_valid_objects[Parsed](listed: list[Manifest], read: Callable[[Manifest], _Parsed]) -> list[_Parsed]:
     objects = []
     for raw in listed:
         try:

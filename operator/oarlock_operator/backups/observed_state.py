@@ -1,7 +1,5 @@
 """Defines an immutable view of a namespace's backups, as observed in one reconcile. This module is pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -220,7 +218,7 @@ def parse_timestamp(text: str | None) -> datetime | None:
     """Parses a timestamp. Returns None if it is missing or invalid, for example after a user edited an annotation."""
     try:
         return datetime.fromisoformat(text).astimezone(UTC) if text else None
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 
@@ -258,7 +256,7 @@ def parse_backup(raw: Manifest) -> Backup:
     )
 
 
-def _parse_model(model: type[_Model], text: str | None) -> _Model | None:
+def _parse_model[Model: BaseModel](model: type[_Model], text: str | None) -> _Model | None:
     try:
         return model.model_validate_json(text) if text else None
     except ValidationError:

@@ -14,8 +14,6 @@ Backup tools and GitOps tools re-create a RaftBackup without its UID and status,
   is in doubt, the backup is never deleted.
 """
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from pydantic import ValidationError

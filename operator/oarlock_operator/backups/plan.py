@@ -9,14 +9,12 @@ Invariants:
   missing.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 from .. import names
 from ..api.backup import BackupOptions, BackupSpec
@@ -47,7 +45,7 @@ CLEANUP_SECONDS = 120
 """The deadline for deleting the leftover files of a failed backup. The deletion is attempted only once."""
 OUTAGE = ("NoMember", "NoLeader", "MemberFailed")
 
-JobAction: TypeAlias = Literal["take", "find", "delete"]
+type JobAction = Literal["take", "find", "delete"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +96,7 @@ class ExpireBackup:
     why: str
 
 
-BackupStep: TypeAlias = CreateObject | EndJob | EndPod | AnnotateBackup | HoldBackup | ReleaseBackup | ExpireBackup
+BackupStep = CreateObject | EndJob | EndPod | AnnotateBackup | HoldBackup | ReleaseBackup | ExpireBackup
 
 
 def plan_backup(view: ObservedBackups, backup: Backup, image: str, *, queued: bool = False) -> BackupStep | None:

@@ -7,8 +7,6 @@ Invariants:
 * If this version of the operator cannot parse an object, the object is left unchanged.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager

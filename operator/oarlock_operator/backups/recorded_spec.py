@@ -3,8 +3,6 @@
 The record contains the names of Secrets, but no secret values. This module is pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from copy import deepcopy
 from typing import Any

@@ -9,8 +9,6 @@ The Job sends the backup to the seed member, which is the first member of the ne
   created.
 """
 
-from __future__ import annotations
-
 from .. import names
 from ..api.status import RestoreStatus
 from ..state.observed import Cluster

@@ -4,8 +4,6 @@ If a reconcile plans the same write again, the previous attempt has either faile
 applies in both cases.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from dataclasses import dataclass
 from datetime import datetime, timedelta

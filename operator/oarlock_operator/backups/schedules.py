@@ -12,8 +12,6 @@
 All times are timezone-aware.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -71,7 +69,7 @@ def schedule_error(spec: ScheduleSpec, *, both_days: bool = False) -> str:
     """Returns why the schedule or its time zone is invalid, or an empty string if both are valid."""
     try:
         zone = ZoneInfo(spec.time_zone)
-    except (ValueError, OSError, LookupError):
+    except ValueError, OSError, LookupError:
         return f"The time zone {spec.time_zone!r} is unknown. Use an IANA name, such as Europe/Berlin or Etc/UTC."
     text = translate_schedule(spec.schedule, both_days=both_days)
     try:

@@ -1,7 +1,5 @@
 """Computes the status of RaftBackups and RaftBackupSchedules from the observed state. This module is pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from functools import partial

@@ -19,8 +19,6 @@
 | Force-delete a terminating Pod | The UID. |
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from contextlib import suppress

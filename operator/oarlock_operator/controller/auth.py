@@ -8,8 +8,6 @@
   checks a limited number from each group. The next reconcile continues with the remaining RaftUsers.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from dataclasses import replace

@@ -6,8 +6,6 @@
 * A failure is reported for as long as the step is planned and has not succeeded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Defines what the reconcilers of all clusters share, and which cluster one reconciler manages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime

@@ -5,8 +5,6 @@ therefore also ends a fixed time before the reconcile does. An interrupted step 
 at any point, too. Only an observation can use up all of the time, and the cluster's health is then unknown.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Posts Kubernetes events for a RaftCluster. This is best effort: a failure to post never fails a reconcile."""
 
-from __future__ import annotations
-
 import hashlib
 from datetime import datetime
 

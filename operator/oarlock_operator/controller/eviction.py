@@ -4,8 +4,6 @@ A Pod that is not Ready is deleted, provided that it has not changed since it wa
 back to a deletion. The operator waits, and reports the budgets in the status.
 """
 
-from __future__ import annotations
-
 from .. import names
 from ..api.base import Manifest
 from ..k8s.client import Kube, KubeError

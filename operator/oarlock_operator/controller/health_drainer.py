@@ -7,8 +7,6 @@ reconcile has done so for `CHECK_SECONDS`. In a healthy, idle cluster, that task
 * A failed request never fails a reconcile, and a renewal is not logged.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from dataclasses import replace

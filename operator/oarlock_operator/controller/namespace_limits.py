@@ -8,8 +8,6 @@ The operator uses dry runs, which need no permission to read LimitRanges, quotas
 * The preference for different zones is omitted if the namespace rejects Pods only because of its anti-affinity.
 """
 
-from __future__ import annotations
-
 import re
 
 from ..api.base import Manifest

@@ -4,8 +4,6 @@ This module makes no decisions. A member's response is accepted only if it conta
 A new Pod that takes over an IP address is therefore never mistaken for the previous Pod.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

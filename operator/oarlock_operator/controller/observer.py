@@ -10,8 +10,6 @@ Invariants:
   cluster).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from dataclasses import dataclass, replace

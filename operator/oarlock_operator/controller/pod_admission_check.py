@@ -10,8 +10,6 @@
   updated Pod.
 """
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 

@@ -9,8 +9,6 @@ Details of safety rule 60 (operations beside a fault):
   its own durable index, so it counts unless it is impaired.
 """
 
-from __future__ import annotations
-
 from contextlib import aclosing
 
 from oarlock.wire.admin_models import Role, StatusResponse

@@ -7,8 +7,6 @@ Invariants:
 * A recovery can be interrupted at any point. Another operator process can then start it again.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Mapping
@@ -51,7 +49,7 @@ def explain_timeout(action: Recover | Unfreeze, world: ObservedState) -> Wait:
     return Wait("RecoveryBlocked", f"{why} {_explain_cancellation(world)}" if isinstance(action, Recover) else why)
 
 
-async def run_steps(steps: RecoverySteps[T], world: ObservedState, members: MemberClient) -> T:
+async def run_steps[T](steps: RecoverySteps[T], world: ObservedState, members: MemberClient) -> T:
     reply: AdminReply = None
     while True:
         try:

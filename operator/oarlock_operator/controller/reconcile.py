@@ -7,8 +7,6 @@ Invariants:
 * Every write ends early enough for the status to be written (`deadline.py`).
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass, replace
 

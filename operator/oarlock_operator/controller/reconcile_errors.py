@@ -5,8 +5,6 @@ may be what caused the failure. The report repeats the rest of the status, and u
 separate manager, the previous release could not remove the conditions that it does not know.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import structlog

@@ -9,8 +9,6 @@ Invariants:
   and health drains are renewed by tasks that need no slot.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, nullcontext

@@ -7,8 +7,6 @@
 * A claim is derived from the RaftCluster's status and its Pods, so a restarted operator arrives at the same claims.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from ..api.base import Manifest

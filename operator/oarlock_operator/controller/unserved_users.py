@@ -9,8 +9,6 @@ holds the original cluster's endpoint and a valid token for that cluster. If the
 applications in the new namespace would write to the original cluster until the copied cluster has a leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from datetime import datetime

@@ -3,8 +3,6 @@
 Events expire and are rate limited, so a missing Event proves nothing. A healthy Pod costs no request.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import structlog

@@ -4,8 +4,6 @@ This applies only to a cluster that has no record of its `spec.auth` (`resources
 the operator's administrator token in the replicated state, so it survives an upgrade or restart of the operator.
 """
 
-from __future__ import annotations
-
 from .. import names
 from ..state.observed import ObservedState
 from .diagnose import Diagnosis

@@ -4,8 +4,6 @@ The Pod template passes the client CA as an argument, not as an environment vari
 argument exits, whereas it would ignore a variable and serve clients without checking their certificates.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from functools import lru_cache
@@ -72,7 +70,7 @@ def _explain_rejection(subject: str, content: bytes, members_certificates: bytes
         shared = overlaps(pem.certificates(content, subject), members_certificates)
     except pem.TlsError as error:
         return f"{error}."
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return f"{subject} contains a certificate that is damaged or has an unsupported type of key."
     return (
         f"{subject} would make the members' own certificate a valid client certificate. To avoid this, use a separate "

@@ -7,8 +7,6 @@ A cluster's *scope* is `NAMESPACE/NAME`. Data, Pod templates and credentials rec
 * A copy never uses the cluster token or the CA of the original cluster.
 """
 
-from __future__ import annotations
-
 from oarlock.cluster.quorum_size import quorum
 from oarlock.cluster.scope import scope_of
 from oarlock.tls import certificate_infos, matches_host

@@ -10,8 +10,6 @@
   replacement. Such a member can be lost and participating at the same time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Set
 from dataclasses import dataclass, field, replace
 from enum import StrEnum

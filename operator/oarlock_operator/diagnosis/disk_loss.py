@@ -6,8 +6,6 @@ A quorum recovery needs stronger proof (see `is_permanently_gone`). Even after i
 be running on an unreachable Node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from oarlock.wire.admin_models import State

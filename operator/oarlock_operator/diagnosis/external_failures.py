@@ -4,8 +4,6 @@ An update waits for such a Pod instead of rolling back. Without evidence, the te
 does not spread. That includes a failed probe and an out-of-memory kill, which either the image or the Node can cause.
 """
 
-from __future__ import annotations
-
 from ..state.observed import ObservedState, Pod
 from .pod_diagnostics import find_unready_node, list_nodes
 

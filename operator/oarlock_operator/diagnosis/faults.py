@@ -4,8 +4,6 @@ A fault only says that waiting may take forever. Whether a step is safe depends 
 that is starting or stopping normally has no fault, and does not work either. See safety rule 59 (working voters).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
 

@@ -9,8 +9,6 @@ one write, so an operator crash cannot lose that number. The annotation stays un
 `spec.replicas` was lowered in the meantime, all members resume first and the cluster then scales in normally.
 """
 
-from __future__ import annotations
-
 from oarlock.wire.admin_models import ConfigurationModel
 
 from .. import names

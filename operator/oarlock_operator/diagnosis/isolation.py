@@ -1,7 +1,5 @@
 """Distinguishes a lasting isolation from an election in progress. This module is pure."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 from typing import Final
 

@@ -7,8 +7,6 @@ the current default to an existing cluster, whose Nodes may not have the image u
 * If the user chose neither, the tag is kept too. A Node would pull a missing tag from Docker Hub.
 """
 
-from __future__ import annotations
-
 from oarlock.version import __version__
 
 from .. import names

@@ -1,7 +1,5 @@
 """Computes `status.knownRevision`, which outlives the members' disks (safety rule 35, revision jump)."""
 
-from __future__ import annotations
-
 from oarlock.cluster.revision_jump import LEGACY_FROM
 
 from ..state.observed import ObservedState

@@ -5,8 +5,6 @@ release is the one that a member reports or that `status.version` records, becau
 safety rule 34 (mixed versions).
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from oarlock.cluster.releases import is_before_previous_release, parse_release

@@ -6,8 +6,6 @@ template is a repair only if its hash differs. If the operator finds a new spec 
 counts as the earlier of the two, unless timestamps prove otherwise. See safety rule 63 (updates and outages).
 """
 
-from __future__ import annotations
-
 from ..resources.statefulset import build_template
 from ..state.observed import MemberObservation, ObservedState
 from ..state.pod_status import parse_timestamp

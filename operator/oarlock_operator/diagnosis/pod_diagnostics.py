@@ -4,8 +4,6 @@ An explanation names the deepest known cause. A Node that is not ready comes bef
 crash is named even if the container is running again, because the failed request alone would suggest a network fault.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 

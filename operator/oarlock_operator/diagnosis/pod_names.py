@@ -5,8 +5,6 @@ expires, and then wait for their next connection attempt. If every Pod were re-c
 would reach no member, and their leases would expire although the cluster is healthy.
 """
 
-from __future__ import annotations
-
 from ..api.spec import DEFAULT_DNS_CACHE_SECONDS
 from ..state.observed import ObservedState, Pod
 

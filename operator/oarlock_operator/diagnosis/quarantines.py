@@ -8,8 +8,6 @@ record applies whenever the member cannot report. Without a record, the PVC coun
 lost disk could otherwise never be replaced.
 """
 
-from __future__ import annotations
-
 from .. import names
 from ..state.observed import ObservedState, Volume
 

@@ -10,8 +10,6 @@ Details of safety rule 60 (operations beside a fault):
   `status.members` after it is locked out.
 """
 
-from __future__ import annotations
-
 from oarlock.wire.facts import facts_of, is_blocked
 
 from ..state.observed import MemberObservation, ObservedState

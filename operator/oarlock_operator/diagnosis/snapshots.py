@@ -5,8 +5,6 @@ not matter whether the operator or the member started the snapshot. Each reconci
 record. If they differ, the reconcile updates the record, and uses the current time as the time of the snapshot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime
 

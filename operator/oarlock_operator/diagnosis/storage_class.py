@@ -10,8 +10,6 @@ Progress is derived entirely from the classes of the existing PVCs. A restarted 
 previous one stopped. For the same reason, a change back to the old class needs no separate rollback procedure.
 """
 
-from __future__ import annotations
-
 from .. import names
 from ..api.base import Manifest
 from ..state.observed import ObservedState, Volume

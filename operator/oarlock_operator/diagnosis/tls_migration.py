@@ -7,8 +7,6 @@ members can therefore always reach each other. The next step is derived from the
 restarted operator continues where the previous one stopped.
 """
 
-from __future__ import annotations
-
 from oarlock.wire.admin_models import ConfigurationModel
 
 from ..resources.common import is_orphaned, is_owned

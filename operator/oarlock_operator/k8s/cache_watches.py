@@ -4,8 +4,6 @@ kopf's watches cannot do this, because they do not report when they have missed 
 objects. These watches request only metadata. If a watch fails or is forbidden, its kind is read directly instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

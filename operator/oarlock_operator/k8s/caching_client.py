@@ -4,8 +4,6 @@ Reads come from the cache only inside `cached_reads`. Once such a block has rece
 rejects its writes. See safety rule 44 (one operator per cluster).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -48,7 +46,7 @@ def cached_reads() -> Iterator[None]:
         _poll_state.reset(token)
 
 
-async def poll(attempt: Callable[[], Awaitable[_Result]]) -> _Result:
+async def poll[Result](attempt: Callable[[], Awaitable[_Result]]) -> _Result:
     """Runs `attempt` with cached reads. An attempt that needs to write is abandoned and repeated with direct reads.
 
     This is for reconciles that alternate between reading and writing. They must not catch DirectReadsNeeded.

@@ -13,8 +13,6 @@ Invariants:
 * The client does not use API discovery. The operator needs only a few kinds, and their paths never change.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math
@@ -362,5 +360,5 @@ def _extract_message(error: ApiException) -> str:
     """Returns the message in the API server's Status body, or falls back to the HTTP reason or the raw body."""
     try:
         return str(json.loads(error.body or "")["message"])
-    except (TypeError, ValueError, KeyError):
+    except TypeError, ValueError, KeyError:
         return str(error.reason or error.body or "no reason given")

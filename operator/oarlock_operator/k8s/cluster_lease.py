@@ -17,8 +17,6 @@ Details of safety rule 44 (one operator per cluster):
   has seen the leader Lease expire may therefore take them without a second wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -5,8 +5,6 @@ the library only logs the failure and continues without credentials. When the li
 leaves the plugin running.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json
@@ -45,7 +43,7 @@ async def fetch_credentials(described: Any) -> dict[str, str]:
                 ("client-key-data", "clientKeyData"),
             ):
                 credentials[key] = base64.b64encode(given[cluster].encode()).decode()
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         credentials = {}
     if not credentials:
         raise ValueError(f"the credential plugin {name} returned no credentials: {stderr}")

@@ -4,8 +4,6 @@ Credentials expire, and a cloud token lasts at most an hour. After a 401 respons
 once every `RENEW_SECONDS`. Each call reads all files again and runs the kubeconfig's `exec` plugin.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -10,8 +10,6 @@ Invariants:
 * A renewal is normally one request, whose preconditions prove that nobody else has written the Lease.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -8,8 +8,6 @@ After all namespaces were forbidden, their permissions may return one at a time.
 even for a namespace that this process has never read, because the operator may have restarted during the outage.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Sequence

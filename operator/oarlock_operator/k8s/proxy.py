@@ -4,8 +4,6 @@ This module does not rely on the proxy support of Python libraries, because each
 differently, and none supports IPv6 ranges.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Mapping
 from urllib.parse import urlsplit

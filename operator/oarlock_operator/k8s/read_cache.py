@@ -6,8 +6,6 @@ Invariants:
 * A change that arrives during a request discards that request's result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any

@@ -4,8 +4,6 @@ Server-side apply does not prune a field that the CRD lacks. It rejects the whol
 observations, because the operator must not act on a recorded intent that was not stored completely.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -3,8 +3,6 @@
 A standby starts no watches and no reconcile loops. A leader that loses its Lease exits, and restarts as a standby.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 import structlog

@@ -3,8 +3,6 @@
 The server runs in its own thread, so that it can still report the problem when the event loop is blocked.
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Callable, Iterable

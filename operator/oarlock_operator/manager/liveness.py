@@ -5,8 +5,6 @@ can also hang during shutdown. This module therefore monitors kopf's HTTP reques
 process exit if one of the operator's background tasks ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable, Collection

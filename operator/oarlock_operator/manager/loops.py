@@ -15,8 +15,6 @@ Invariants:
   `ReconcileLimiter` does not count, because a restart would only lengthen the queue.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

@@ -1,7 +1,5 @@
 """Wires up the operator's clients, reconcile loops, watches and probes, and runs them until SIGTERM."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -5,8 +5,6 @@ signal, because some of them fail in normal operation. For example, an object ma
 permission to read Nodes. A single failed check does not make the operator unready.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable

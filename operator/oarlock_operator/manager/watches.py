@@ -13,8 +13,6 @@ These features of kopf are deliberately not used:
 * kopf's finalizer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

@@ -1,7 +1,5 @@
 """Describes actions and operations for conditions and events. This module is pure."""
 
-from __future__ import annotations
-
 from ..api.status import OperationStatus
 from .actions import (
     Action,

@@ -1,10 +1,7 @@
 """Defines the actions that the operator can take on a cluster. `controller/act.py` performs one per reconcile."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.wire.admin_models import MemberModel
@@ -206,7 +203,7 @@ class Wait:
     ordinals: frozenset[int] = frozenset()  # the members that it waits for; `plan` describes their lasting faults
 
 
-Action: TypeAlias = (
+Action = (
     WriteBootstrap
     | Bootstrap
     | RecordVolumeUid
@@ -225,6 +222,6 @@ Action: TypeAlias = (
     | Recover
     | Unfreeze
 )
-Decision: TypeAlias = Action | TakeSnapshot | ReconcileAuth | Wait
+type Decision = Action | TakeSnapshot | ReconcileAuth | Wait
 
 IDLE = Wait("Idle", "The cluster matches its spec.")

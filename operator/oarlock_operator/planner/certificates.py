@@ -11,8 +11,6 @@
   is not recreated while the new CA is being published, because that would overwrite those files (`is_postponed`).
 """
 
-from __future__ import annotations
-
 import base64
 import ipaddress
 import shlex

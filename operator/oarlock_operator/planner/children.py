@@ -14,11 +14,8 @@ change such an object, unless the object was left behind when a RaftCluster of t
 operator writes. The operator adopts such an object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 from oarlock.wire.admin_models import State
 
@@ -83,7 +80,7 @@ class DeleteChild:
     replacement: Manifest | None = None  # The object is kept if Kubernetes would reject this replacement.
 
 
-ChildStep: TypeAlias = (
+type ChildStep = (
     Apply
     | PatchMetadata
     | MakeSecret

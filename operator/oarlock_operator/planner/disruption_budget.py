@@ -17,8 +17,6 @@ Details of safety rule 56 (evictions):
   release a different Pod to a drain, and a deletion would bypass the user's budgets.
 """
 
-from __future__ import annotations
-
 from oarlock.cluster.quorum_size import quorum
 from oarlock.wire.facts import is_blocked
 from oarlock.wire.voters import Standing, is_isolated

@@ -7,8 +7,6 @@ A drained member fails its readiness probe and has no clients, but it still part
 * If a removal is abandoned or has to wait, the operator ends the drain. Without an operator, the drain expires.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from oarlock.wire.admin_models import Drain, State

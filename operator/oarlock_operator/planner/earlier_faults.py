@@ -14,8 +14,6 @@ Details of safety rule 60 (operations beside a fault):
   displaced update still waits for a voter that it has restarted, unless that voter is only impaired.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from oarlock.wire.voters import Standing

@@ -9,8 +9,6 @@ Details of safety rule 58 (impaired members):
 * The drain is not a reconcile's action, so it neither waits for other work nor displaces it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from oarlock.wire.admin_models import Drain, State

@@ -11,8 +11,6 @@ Details of safety rule 63 (updates and outages):
 * An operator of release 0.7 may have left an older record, which counts only while it is in use.
 """
 
-from __future__ import annotations
-
 from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.wire.admin_models import State
 

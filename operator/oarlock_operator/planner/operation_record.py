@@ -6,8 +6,6 @@ The record is cleared once its operation has nothing left to do, even if it was 
 take a step overwrites the record, and the displaced operation is planned again later.
 """
 
-from __future__ import annotations
-
 from oarlock.cluster.transfer_reasons import TransferReason
 
 from .. import names

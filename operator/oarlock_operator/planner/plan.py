@@ -26,12 +26,9 @@ are drained independently of these rules (see `health_drain.py`). Authentication
 return a `Wait`, even at a gate, so that a client token is revoked without delay.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from itertools import takewhile
-from typing import TypeAlias
 
 from .. import names
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
@@ -65,7 +62,7 @@ from .rules.upgrade_with_stop import advise_while_hibernated, prepare_upgrade, w
 from .rules.volume_replacement import drop_volumes, replace_volumes, report_kept_volumes
 from .rules.wait_for_detach import await_request
 
-Rule: TypeAlias = Callable[[ObservedState, Diagnosis], Decision | None]
+type Rule = Callable[[ObservedState, Diagnosis], Decision | None]
 
 
 def plan(world: ObservedState, diagnosis: Diagnosis) -> Decision:

@@ -16,8 +16,6 @@ Invariants:
 * A Pod is never compared with a template, so an admission policy that changes Pods causes no restart.
 """
 
-from __future__ import annotations
-
 from .. import names
 from ..api.base import Manifest
 from ..diagnosis import client_ca

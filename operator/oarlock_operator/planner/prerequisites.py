@@ -15,8 +15,6 @@
 A disruption removes a Pod, a volume or a working member, which could not be replaced without the object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from .. import names

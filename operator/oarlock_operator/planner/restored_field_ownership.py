@@ -5,8 +5,6 @@ owns all of its fields. The operator could then never remove an environment vari
 annotations are not taken over, because the operator would then remove the labels and annotations that users added.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from .. import names

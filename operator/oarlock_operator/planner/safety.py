@@ -13,8 +13,6 @@ Details of safety rule 60 (operations beside a fault):
   removed voter has a successor.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Set
 from typing import NamedTuple
 

@@ -9,8 +9,6 @@ annotation with the complete manifest, so the next apply would remove the fields
 therefore carried under a different key.
 """
 
-from __future__ import annotations
-
 import json
 
 from pydantic import TypeAdapter, ValidationError

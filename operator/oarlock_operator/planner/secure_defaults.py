@@ -6,8 +6,6 @@ sections, and the API server fills in their fields. No field of them is therefor
 server-side apply of `tls.mode` or `auth.enabled` causes no conflict. See safety rule 64 (secure defaults).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from oarlock.wire.admin_models import State

@@ -7,8 +7,6 @@
 * A CA that was copied from another cluster is replaced, and does not stay trusted.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 

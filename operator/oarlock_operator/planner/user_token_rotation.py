@@ -5,8 +5,6 @@ know one token per name, so a user's tokens alternate between two names. The Sec
 request and the end of the overlap. Deleting the Secret therefore revokes both tokens immediately.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 from .. import names

@@ -6,8 +6,6 @@
 * The copy has only the common labels. If a tool deletes objects by the operator's labels, the copy therefore survives.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 

@@ -11,8 +11,6 @@ The Secrets are kept for as long as the volumes exist, so that a recreated RaftC
 already trust.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 

@@ -11,8 +11,6 @@ In this module, a `user` of None stands for the administrator. A token's name is
   Secret, because the original cluster still accepts the copied token.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

@@ -5,8 +5,6 @@ operator knows that it must apply the manifest again. Comparing only the manifes
 not detect the removal.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping
@@ -106,7 +104,7 @@ def covers(live: Any, desired: Any) -> bool:
             covers(live.get(key), value) or (not value and key not in live) for key, value in desired.items()
         )
     if isinstance(desired, list):
-        return isinstance(live, list) and len(live) == len(desired) and all(map(covers, live, desired))
+        return isinstance(live, list) and len(live) == len(desired) and all(map(covers, live, desired, strict=False))
     return bool(live == desired) or _same_quantity(live, desired)
 
 

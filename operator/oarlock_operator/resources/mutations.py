@@ -14,8 +14,6 @@ differences. A later edit changes the hash, and is reverted as usual.
 * Policies must be idempotent, as Kubernetes requires.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple

@@ -13,8 +13,6 @@ The kubelet can always reach the Pods on its Node. NetworkPolicies are additive,
 of their own. Egress is not restricted, because members only connect to DNS and to each other.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from .. import names

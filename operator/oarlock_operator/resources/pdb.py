@@ -5,8 +5,6 @@ StatefulSet's size. While the StatefulSet is being resized, `maxUnavailable` cou
 `planner/disruption_budget.py` computes the value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from .. import names

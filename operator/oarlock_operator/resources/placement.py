@@ -4,8 +4,6 @@ The preference is a Pod anti-affinity. A topology spread constraint for zones wo
 without a zone label, even when it spreads the members over Nodes.
 """
 
-from __future__ import annotations
-
 from .. import names
 from ..api.base import Manifest
 from ..api.pod import PodSettings

@@ -4,8 +4,6 @@ An unset field leaves the template unchanged. Most fields add their values to th
 replaces the operator's values instead, its description in the CRD says so.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from ..api.base import Manifest

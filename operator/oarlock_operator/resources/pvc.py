@@ -9,8 +9,6 @@ deletes them even if the operator is not running. With `Retain`, the PVCs have n
 backup, the PVCs also have no owner until that backup has been taken.
 """
 
-from __future__ import annotations
-
 from .. import names
 from ..api.base import Manifest
 from ..api.common_metadata import build_patch

@@ -6,8 +6,6 @@ operator created the cluster. Such a cluster never gets these defaults, because 
 risky. If a Pod's volume is tied to a Node that lacks the requested CPU or memory, the Pod cannot run anywhere.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from pydantic import BaseModel, ConfigDict, StringConstraints, ValidationError

@@ -12,8 +12,6 @@ Details of safety rule 64 (secure defaults):
   and TLS if the certificate's Secret remains. A client CA and the network sources are then unknown.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

@@ -11,8 +11,6 @@ A service mesh parses traffic according to `appProtocol`. Members and the operat
 and a mesh does not route such connections as HTTP. The headless Service therefore declares `tcp`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -11,8 +11,6 @@
 * The template must work with the image of the previous release, because `spec.image` may name it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from dataclasses import dataclass

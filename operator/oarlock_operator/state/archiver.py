@@ -1,7 +1,5 @@
 """Defines what one reconcile knows about a cluster's archiver."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from ..api.archive import ArchiveStatus

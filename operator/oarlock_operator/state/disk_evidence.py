@@ -15,8 +15,6 @@ proven lost only in these cases:
 A member in the state Outdated is not lost. Its disk is intact, and it only needs a newer version of Oarlock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

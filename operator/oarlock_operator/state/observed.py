@@ -3,8 +3,6 @@
 All values are immutable, and nothing in this module performs I/O.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ A Pod may have sidecars, from `spec.pod.extraContainers` or a service mesh. The 
 name. The failure of a sidecar makes the Pod unready, but does not show that the member has failed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

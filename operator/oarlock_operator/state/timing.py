@@ -5,8 +5,6 @@
 * With the largest values that `Spec` allows, observing a cluster and making one change still fit into one reconcile.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields

@@ -3,8 +3,6 @@
 The annotation `oarlock.dev/tls` on each Pod records the stage that the Pod was created with.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Any
 

@@ -10,8 +10,6 @@ Details of safety rule 60 (operations beside a fault):
   leave writes with unknown outcomes, and the same leader could win again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

@@ -3,11 +3,8 @@
 It also defines the steps that `controller/auth.py` performs, one per reconcile. All values are immutable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 from oarlock.tls.ca import KeyPair
 from oarlock.wire.auth_models import TokenModel
@@ -16,7 +13,7 @@ from .. import names
 from ..api.base import Manifest
 from ..api.user import UserSpec, UserStatus
 
-Key: TypeAlias = tuple[str, str]
+type Key = tuple[str, str]
 """Namespace and name."""
 
 
@@ -134,7 +131,7 @@ class RevokeToken:
     name: str
 
 
-AuthStep: TypeAlias = WriteSecret | SetAuth | IssueToken | RotateToken | IssueCertificateToken | RevokeToken
+type AuthStep = WriteSecret | SetAuth | IssueToken | RotateToken | IssueCertificateToken | RevokeToken
 
 
 def parse_user(raw: Manifest) -> User:

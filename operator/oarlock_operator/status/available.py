@@ -5,8 +5,6 @@ and commits writes, and its Service exists and has a Ready Pod. It does not beco
 Secret works, because scripts wait for the condition and then use that Secret.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from oarlock.cluster import problems

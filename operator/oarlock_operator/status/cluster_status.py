@@ -8,8 +8,6 @@ operator is about to do, so they are called recorded intents. The operator write
 separate requests, with different field managers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from datetime import datetime

@@ -4,8 +4,6 @@ Each reconciler replaces all series of its scope at once. A scrape, which runs i
 one series for each condition, and no series outlives its condition or its object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 The rules of Available and Degraded are in available.py and degraded.py. Progressing follows the planner's decision.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import partial

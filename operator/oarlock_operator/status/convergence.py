@@ -8,8 +8,6 @@
   it were awaited, Helm would roll back every change during an incident, including the removal of a user.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from oarlock.cluster import problems

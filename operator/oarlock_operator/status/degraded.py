@@ -4,8 +4,6 @@ The condition is True if fault tolerance is below what the spec requests, or if 
 are ordered by urgency. A message names the cause that Kubernetes or a member has reported, and then the remedy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from oarlock.cluster import problems

@@ -11,8 +11,6 @@ Details of safety rule 45 (truthful status):
 * `observedGeneration` and the conditions are written in one request, by one field manager.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime

@@ -3,8 +3,6 @@
 A condition's message is only for people, so no program may search it.
 """
 
-from __future__ import annotations
-
 from .. import names
 from ..api.status import ProgressStatus
 from ..state.observed import ObservedState

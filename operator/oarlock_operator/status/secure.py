@@ -4,8 +4,6 @@ The condition is True if every member requires TLS and a credential. It never af
 deployments of an existing open cluster keep passing.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from ..api.security import Security, list_filled_fields

@@ -6,8 +6,6 @@ two steps that undo each other. The operator keeps trying when a cluster is stuc
 and the delay before the next reconcile.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Hashable, Sequence

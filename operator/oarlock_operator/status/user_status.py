@@ -1,7 +1,5 @@
 """Computes `RaftUser.status` from the observed state. This module is pure."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Defines the result of a condition's rule, and the messages that several rules share. This module is pure."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from oarlock.cluster import problems

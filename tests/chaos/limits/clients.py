@@ -1,7 +1,5 @@
 """Sends many requests with little CPU time, over HTTP/1.1 and gRPC."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter

@@ -6,8 +6,6 @@ A test reaches a limit, checks the step beyond it, and calls `kill_leader` while
 * there is any other election, or one iteration of an event loop takes a second of CPU time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import subprocess

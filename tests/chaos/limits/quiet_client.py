@@ -8,8 +8,6 @@ caller. It visits the members in turn, and never retries. It records each call i
 The function makes one round of calls, as `use_store` does. The token file is read before each round, if it exists.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import pkgutil

@@ -1,7 +1,5 @@
 """Keeps a cluster at the limit of a single request while its leader is killed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

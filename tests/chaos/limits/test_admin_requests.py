@@ -1,7 +1,5 @@
 """Reaches the limits of the admin API's bodies, and of snapshot downloads."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib
@@ -121,5 +119,10 @@ async def test_slowest_snapshot_downloads() -> None:
     async with limited_cluster() as cluster, cluster.phase("4 snapshot downloads for 72 s"):
         follower = cluster.followers[0]
         downloads = await start_all_downloads(cluster)
-        assert await asyncio.gather(*map(completes, downloads, (4, 4, -2, -2))) == [True, True, False, False]
+        assert await asyncio.gather(*map(completes, downloads, (4, 4, -2, -2), strict=False)) == [
+            True,
+            True,
+            False,
+            False,
+        ]
         assert await cluster.metric("oarlock_snapshot_readers", follower) == 0

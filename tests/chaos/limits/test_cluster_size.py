@@ -1,7 +1,5 @@
 """Reaches the limit on members, and tests what can be reached of the limit on the state's size."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -3,8 +3,6 @@
 The load goes to a follower, so that it stays at the limit when the leader is killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import time
@@ -311,7 +309,9 @@ async def test_50000_streams_that_reach_their_deadline() -> None:
             calls[client] = await start_calls(client, KEEPALIVE, [None] * 10_000, grpc_timeout=timeout)
             await cluster.until(CALLS, 10_000 * len(calls))
         await cluster.kill_leader()
-        assert await asyncio.gather(*map(codes, calls, calls.values())) == [{Code.UNAVAILABLE: 10_000}] * 5
+        assert (
+            await asyncio.gather(*map(codes, calls, calls.values(), strict=False)) == [{Code.UNAVAILABLE: 10_000}] * 5
+        )
 
 
 @pytest.mark.long
@@ -326,7 +326,7 @@ async def test_50000_calls_that_time_out(path: str) -> None:
         clients = [await cluster.grpc() for _ in range(5)]
         calls = [await start_calls(client, path, [KEY] * 10_000) for client in clients]
         await cluster.until(CALLS, 50_000)
-        seen = set().union(*await asyncio.gather(*map(codes, clients, calls)))
+        seen = set().union(*await asyncio.gather(*map(codes, clients, calls, strict=False)))
         assert seen == ({Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED} if path == PUT else {Code.UNAVAILABLE})
         for follower in cluster.followers:
             resume(follower)
@@ -362,7 +362,7 @@ async def test_most_waiting_reads(memory_bytes: int) -> None:
         assert (error_of(rejected), f"{limit:,}" in rejected.problem["detail"]) == ((429, "overloaded"), True)
         cluster.killed_at[leader.client_url] = paused_at
         leader.kill()
-        results = sum(await asyncio.gather(*map(codes, clients, calls)), Counter())
+        results = sum(await asyncio.gather(*map(codes, clients, calls, strict=False)), Counter())
         print(results)
         successor = await cluster.leader(40, other_than=leader.name)
         await cluster.ready(loaded.name, *(one.name for one in cluster.followers))

@@ -1,7 +1,5 @@
 """Reaches the limits of the history, and of a read's protection from compaction."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

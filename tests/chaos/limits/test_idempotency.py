@@ -1,7 +1,5 @@
 """Fills the table of idempotency records."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Reaches the limits of leases, and of keys with a TTL."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """Reaches the limits of locks and elections, and of the time for which a request may wait."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

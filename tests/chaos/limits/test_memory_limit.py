@@ -1,7 +1,5 @@
 """Overloads members that have the smallest supported memory limit, which must survive and recover."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Awaitable, Iterator

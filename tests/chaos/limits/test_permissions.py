@@ -1,7 +1,5 @@
 """Reaches the limits of tokens, users and roles, with authentication enabled."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import itertools

@@ -1,7 +1,5 @@
 """Sends the requests that --max-request-bytes and --max-txn-ops allow, and requests that are slightly larger."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -3,8 +3,6 @@
 Where etcd has an error for a limit, its exact text is expected, because etcd's clients match it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """Fills the memory for requests and responses with clients that do not read their responses."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """Reaches the limits of a custom state machine. The quiet client runs a command, a query and a live query."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """Writes at full speed for ten minutes, which is twice the lifetime of an idempotency record."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Reaches the limits of watches, and lets many watchers lag behind large values."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

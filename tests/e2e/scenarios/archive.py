@@ -1,7 +1,5 @@
 """Follows docs/run/backup.md, with an S3 server on the bridge of the tests' Kubernetes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """A cluster in use gets access rights; programs in another namespace come in by their RaftUser, and go with it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

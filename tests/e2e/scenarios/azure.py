@@ -1,7 +1,5 @@
 """Restores a cluster from a backup and from an archive in Azurite, which listens on the bridge of the Kubernetes."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

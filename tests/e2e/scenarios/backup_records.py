@@ -1,8 +1,6 @@
 """A quota refuses the pod of a backup until its settings are corrected. The cluster is then lost, and the RaftBackup is
 re-created beside an empty cluster, once without annotations and once as a backup tool restores it."""
 
-from __future__ import annotations
-
 import pytest
 from tests.e2e.cluster import Object, until
 from tests.e2e.raftcluster import Found

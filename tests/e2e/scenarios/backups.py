@@ -2,8 +2,6 @@
 under its name, and deleted after a last backup.
 """
 
-from __future__ import annotations
-
 import asyncio
 import pathlib
 from functools import partial

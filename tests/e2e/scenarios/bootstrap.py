@@ -1,7 +1,5 @@
 """A cluster is founded once, by whoever is there when all are there."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

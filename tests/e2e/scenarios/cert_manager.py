@@ -1,7 +1,5 @@
 """Real cert-manager issues and renews a cluster's certificate under load, as docs/run/security.md describes."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """What real clouds do to a cluster: a pruned Secret, a second budget, an image that crashes, a quota, haste."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Uses the web console in Chromium, through `kubectl raft console`, on a cluster with TLS and authentication."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

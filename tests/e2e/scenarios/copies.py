@@ -1,7 +1,5 @@
 """A namespace is copied or restored with its volumes and Secrets, as docs/run/recover.md describes it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

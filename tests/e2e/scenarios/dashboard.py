@@ -4,8 +4,6 @@ The true figures never come from metrics. They come from the script, the Kuberne
 errors that this test's clients received. The whole screen is compared, so a panel without a true figure fails the test.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import pathlib

@@ -3,8 +3,6 @@
 A real Prometheus evaluates the alerts meanwhile, with a second in place of each minute of their pending periods.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

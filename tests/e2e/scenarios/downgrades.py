@@ -1,7 +1,5 @@
 """Returning to the previous release works while the cluster version is held, and is rolled back otherwise."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from pathlib import Path

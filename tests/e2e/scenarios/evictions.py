@@ -1,7 +1,5 @@
 """Drains beside a missing or isolated member, repairs under a strict budget, and the remedy for a shared zone."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import time

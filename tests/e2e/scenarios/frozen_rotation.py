@@ -1,7 +1,5 @@
 """The cluster token and the CA are rotated while one member's volume is frozen, and that member rejoins afterward."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -4,8 +4,6 @@ again under other names. The tests of this file run in order, as a person would 
 Before them `kubectl apply` had installed an operator; after them it has again.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The clients of the Service leave a member that cannot serve, and the reports name the cause of a partial failure."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """A cluster with TLS is created, loses its leader, grows, and is backed up and restored, on IPv6 and on dual stack."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import json

@@ -1,7 +1,5 @@
 """Runs the job queue of examples/ from a user's image, and scales, replaces and upgrades its members under load."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib

@@ -3,8 +3,6 @@
 In a drain and in an outage the operator has nothing to do, and does nothing: there is no operation to kill it in.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 

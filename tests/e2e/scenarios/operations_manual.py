@@ -1,7 +1,5 @@
 """Executes the commands of docs/run/kubernetes-tasks.md from the top, and those that upgrade or rotate a token."""
 
-from __future__ import annotations
-
 import pathlib
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """What becomes of clusters when operators come, go, and are two."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 

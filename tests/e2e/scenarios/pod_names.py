@@ -1,7 +1,5 @@
 """Clients that connect to Pod names survive the fastest rolling updates, although DNS still has the old addresses."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A team's nodes have taints, its registry wants a secret, its policies want labels, and its clients are outside."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from functools import partial

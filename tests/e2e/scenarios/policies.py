@@ -3,8 +3,6 @@
 The images in the values exist only under the rewritten names, so no member starts unless the policy works.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

@@ -3,8 +3,6 @@
 The tests of `TestExample` run in order and share one release. Clients get nothing but a RaftUser's Secret.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Runs the README's kubectl commands. The scenario `helm` covers the installation that precedes them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A lost quorum: two of three volumes go with their pods, under load, and a person recovers the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """A RaftCluster is deleted and made again over what is left of it."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

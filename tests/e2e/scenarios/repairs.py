@@ -1,7 +1,5 @@
 """The annotation alone restores three voters, and Helm works while a Node is off."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

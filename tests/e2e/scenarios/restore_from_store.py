@@ -3,8 +3,6 @@
 The S3 server listens on the bridge of the tests' Kubernetes. Its credentials may not delete.
 """
 
-from __future__ import annotations
-
 import json
 import pathlib
 from collections.abc import Iterator

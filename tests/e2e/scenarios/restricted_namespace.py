@@ -1,8 +1,6 @@
 """The operator, a cluster, a backup and a restore run under a user id that admission assigns, as on OpenShift, in a
 namespace with a ResourceQuota and a LimitRange. The RaftCluster has no settings for any of this."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import pathlib

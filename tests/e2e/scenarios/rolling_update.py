@@ -1,7 +1,5 @@
 """The template changes: a newer build, more memory, an image that does not exist. Members restart one by one."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

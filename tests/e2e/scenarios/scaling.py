@@ -1,7 +1,5 @@
 """3 to 5 to 3 to 1 to 3 under load, with volumes that stay and with volumes that go."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 

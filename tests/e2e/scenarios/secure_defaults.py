@@ -3,8 +3,6 @@
 The rotation of the application's token takes several minutes, so it continues while the other tests run.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

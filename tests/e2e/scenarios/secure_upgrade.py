@@ -1,7 +1,5 @@
 """An open and a secure cluster of release 0.7.0 are upgraded and rolled back, as docs/run/upgrade.md describes."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An open cluster is secured as docs/run/security.md describes, while Python and Go clients keep writing."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -1,7 +1,5 @@
 """Updates, rotations and a TLS migration finish while one member is down, and that member rejoins afterward."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """What a person does with disks on purpose: hibernate and resume, another storage class, growth of full ones."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pathlib

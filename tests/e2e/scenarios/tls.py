@@ -1,7 +1,5 @@
 """A running cluster goes over to TLS under load, gets another authority, and refuses plain HTTP in the end."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A bad image waits beside a Node that is off, and the two remaining members then lose contact for a short time."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 

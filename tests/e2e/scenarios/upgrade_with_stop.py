@@ -1,7 +1,5 @@
 """A cluster of release 0.6.0 keeps its Pods under this operator, and the commands of its condition upgrade it."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

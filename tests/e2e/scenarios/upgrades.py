@@ -1,7 +1,5 @@
 """Upgrades the CRDs, the operator and the members of the previous release under load, with kubectl and with Helm."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -1,7 +1,5 @@
 """Disks that are lost: claims deleted, held Terminating, or emptied under a running member."""
 
-from __future__ import annotations
-
 import asyncio
 import pathlib
 import shutil

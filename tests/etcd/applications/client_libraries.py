@@ -1,7 +1,5 @@
 """Runs the Java and Node.js workers of examples/etcd while Oarlock's leaders are killed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

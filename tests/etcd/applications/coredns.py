@@ -1,7 +1,5 @@
 """Runs CoreDNS with the guide's Corefile, and queries it with dig."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator

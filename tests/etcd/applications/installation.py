@@ -5,8 +5,6 @@
 This module is not called programs.py, because the tier `etcd` would then install everything in CI.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

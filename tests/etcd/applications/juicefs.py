@@ -1,7 +1,5 @@
 """Runs JuiceFS with the guide's settings."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs Patroni and two PostgreSQL servers with the guide's configuration, which uses TLS and a token."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

@@ -4,8 +4,6 @@ PostgreSQL does not run as root. Its user cannot read root's cache or pytest's t
 the data are in a temporary directory of their own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Runs an application as a process with log files, and waits for conditions."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import subprocess

@@ -1,7 +1,5 @@
 """Runs the three members that the applications use, and runs the guide's commands against them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

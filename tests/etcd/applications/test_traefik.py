@@ -1,7 +1,5 @@
 """Runs Traefik's etcd provider with the guide's configuration. A member's metrics port is the routed service."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

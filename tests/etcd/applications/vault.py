@@ -1,7 +1,5 @@
 """Runs Vault with the guide's storage settings."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Archives a cluster to a real S3 server and Azurite, under the load of etcd's benchmark tool. Rule 54 (archives)."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """Compares Oarlock's `.proto` files and gateway routes with the descriptors that are compiled into etcd and gRPC."""
 
-from __future__ import annotations
-
 import ast
 import gzip
 import re

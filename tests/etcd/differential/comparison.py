@@ -1,7 +1,5 @@
 """Runs one random sequence of requests against both servers, and raises AssertionError at the first difference."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections import Counter

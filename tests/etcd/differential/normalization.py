@@ -1,7 +1,5 @@
 """Removes the differences between the two servers that are not faults. Each function gives its reason."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from oarlock.etcd_messages import etcdserverpb as pb

@@ -10,8 +10,6 @@ The requests avoid the cases below, in which the two servers cannot agree or dif
 * Each server draws its own lease IDs and expires leases by its own clock, so leases have chosen IDs and long TTLs.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from dataclasses import dataclass

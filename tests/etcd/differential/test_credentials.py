@@ -3,8 +3,6 @@
 Each change must have the same effects on both, except for those that docs/reference/etcd.md lists.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -3,8 +3,6 @@
 random_requests.py lists the requests that are left out, and normalization.py lists the differences that are ignored.
 """
 
-from __future__ import annotations
-
 import copy
 import secrets
 from collections.abc import Iterator

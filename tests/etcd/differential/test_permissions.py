@@ -4,8 +4,6 @@ The requests avoid the differences that docs/reference/etcd.md lists for users: 
 same key, only root attaches keys to leases, and every watched range has an end.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Records the responses of one watch stream, by watcher."""
 
-from __future__ import annotations
-
 import contextlib
 import queue
 import threading

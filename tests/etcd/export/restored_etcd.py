@@ -1,7 +1,5 @@
 """Restores a snapshot file into a real etcd, with the tools of that version of etcd, and reads its data."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """etcd 3.4 to 3.7 restore an exported file, serve the same data as the store did, and continue to work."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Data that moves from etcd to a running Oarlock member and back to etcd gives the same responses as before."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """Installs etcd3gw, a client of etcd's JSON gateway whose package includes its tests."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Runs the functional tests of etcd3gw against a follower of an Oarlock cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

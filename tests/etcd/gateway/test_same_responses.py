@@ -1,7 +1,5 @@
 """Sends the same HTTP requests to the gateways of etcd 3.7 and Oarlock, and compares the responses."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """Moves the data of a real etcd into a new cluster with the commands of docs/etcd/migrate.md."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random

@@ -6,8 +6,6 @@ async with oarlock_store(root) as store, api_server(root, store.flags) as server
 `api_server` works with any store. For an etcd, pass `["--etcd-servers=URL,URL,URL"]`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

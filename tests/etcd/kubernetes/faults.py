@@ -4,8 +4,6 @@ Afterward, the store must hold exactly the acknowledged writes. kube-apiserver's
 with it. The garbage collector must delete every remaining object, which it can only do if its own informer saw them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Follows a collection of objects as an informer does: it lists them once, and then applies the events of a watch."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -4,8 +4,6 @@ If the store refuses the connection, Kubernetes' test framework starts an etcd f
 that. Each test therefore runs without an etcd in its PATH, and passes only if it has raised Oarlock's revision.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

@@ -6,8 +6,6 @@ The tests expect a checkout of Kubernetes. They are compiled with `-trimpath`, s
 variables that Bazel would set.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Records the writes that kube-apiserver acknowledged, and compares them with a view of the objects."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ Each move must keep every key with its revision, and must not restart a containe
 running, and must act on new objects afterward.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

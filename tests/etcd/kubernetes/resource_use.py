@@ -1,7 +1,5 @@
 """Samples the memory and disk use of a member, and decides whether a series of samples has leveled off."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Mapping, Sequence

@@ -6,8 +6,6 @@ writes about 570 MiB, which makes each member take a snapshot and truncate its l
 The host must be idle. A member delays its next snapshot after a slow one, so its log can grow on a busy host.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import itertools

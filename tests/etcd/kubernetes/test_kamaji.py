@@ -3,8 +3,6 @@
 Kamaji itself does not run. The certificates follow docs/run/security.md.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

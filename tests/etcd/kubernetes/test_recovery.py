@@ -1,7 +1,5 @@
 """Recovers deleted objects of a real kube-apiserver, with an undo and from an archive on a real S3 server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,8 +1,6 @@
 """Starts the three-node test cluster without Oarlock's images, and gives access to the programs of its control
 plane."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

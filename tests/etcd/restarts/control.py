@@ -5,8 +5,6 @@
 The result shows whether a violation is specific to Oarlock. The history is not compacted, which is etcd's default.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

@@ -4,8 +4,6 @@ The program has the same activities as the Go program, and never retries a call 
 argument and its output.
 """
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import contextlib

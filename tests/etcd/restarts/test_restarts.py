@@ -1,7 +1,5 @@
 """Restarts members gracefully under the workloads of etcd's Go client and Oarlock's Python client."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from pathlib import Path

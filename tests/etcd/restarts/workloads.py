@@ -5,8 +5,6 @@ of its output is a JSON object, which is either a violation (`time`, `kind` and 
 of the successful operations, and `slowest_seconds`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import contextlib

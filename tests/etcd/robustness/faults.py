@@ -1,13 +1,10 @@
 """Defines the faults of a robustness run. Each fault ends when the other members have made progress without the
 victim."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeAlias
 
 from tests.chaos.namespaces import DROP, RESET, Network, between, mute
 from tests.chaos.scenario import ChaosCluster
@@ -95,7 +92,7 @@ class Faults:
         assert len(members[victim].log_lines_with("snapshot_installed")) > installed
 
 
-Fault: TypeAlias = Callable[[Faults, str], Awaitable[None]]
+type Fault = Callable[[Faults, str], Awaitable[None]]
 
 QUICK: tuple[Fault, ...] = (Faults.kill, Faults.pause, Faults.partition)
 ALL: tuple[Fault, ...] = (

@@ -1,7 +1,5 @@
 """Runs three members in network namespaces, so that a test can cut the links between them."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -4,18 +4,16 @@ The validation replays these requests in etcd's own model. The expected events a
 therefore depend only on the order of the log, and not on Oarlock's store.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from oarlock.kv import commands
 from oarlock.machine import decode_batch
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.storage.log_dump import scan
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 _EXPECTED = {commands.Target.VERSION: "ExpectedVersion", commands.Target.MOD_REVISION: "ExpectedRevision"}
 

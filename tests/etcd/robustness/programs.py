@@ -1,7 +1,5 @@
 """Builds and runs the Go program in this directory. main.go describes its subcommands."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Checks the behavior that depends on the retry policy and the mutex of etcd's Go client."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

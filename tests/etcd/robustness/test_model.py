@@ -1,7 +1,5 @@
 """Validates recorded traffic with etcd's robustness model: linearizability, watches, and reads at past revisions."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import json

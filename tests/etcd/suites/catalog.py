@@ -10,8 +10,6 @@
 * `excluded_subtests`: a `pattern` for Go's `-test.skip`, and a `reason`.
 """
 
-from __future__ import annotations
-
 import enum
 import tomllib
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Reads the flags of `etcd` that matter for an Oarlock member, and ignores the others."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass

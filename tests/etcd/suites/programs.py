@@ -4,8 +4,6 @@ Each build happens in a temporary copy of the module tools/kube/server. It there
 and finds most packages already compiled. The adapters in go/ replace the code that starts an embedded etcd.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json

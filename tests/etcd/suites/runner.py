@@ -4,8 +4,6 @@ Each process gets its own loopback address, so tests with fixed ports can run in
 proxies nor a PATH on which it could find a different etcd.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

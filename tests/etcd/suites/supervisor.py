@@ -5,8 +5,6 @@ whose launcher has disconnected, and suspends a member while its launcher is sus
 `supervising`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -234,7 +232,7 @@ async def _wait_for_exit(member: LaunchedMember, launcher_id: int) -> int:
 def _is_suspended(process_id: int) -> bool:
     try:
         return Path(f"/proc/{process_id}/stat").read_text().rpartition(") ")[2].startswith("T")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
 
 

@@ -1,7 +1,5 @@
 """Runs etcdctl's everyday commands against `oarlock dev`, the cluster of `make demo`."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

@@ -1,7 +1,5 @@
 """Checks the launcher and the judgment of results, on which the other projects' suites rely."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses
@@ -48,7 +46,7 @@ async def launched(supervisor: Supervisor, root: Path) -> AsyncIterator[Launched
 def state(process_id: int) -> str:
     try:
         return Path(f"/proc/{process_id}/stat").read_text().rpartition(") ")[2][0]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return "gone"
 
 

@@ -1,7 +1,5 @@
 """Runs the tests of etcd and Kubernetes that the files in lists/ name, each as one test of pytest."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

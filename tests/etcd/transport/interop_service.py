@@ -3,8 +3,6 @@
 The messages declare only the fields that the tests use, with the numbers of gRPC's `grpc.testing` protocol.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field

@@ -1,7 +1,5 @@
 """Runs real proxies with the configurations of the guide. All three addresses of the guide lead to one member."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -8,8 +8,6 @@ As a program, it prints the content of 0.3.0.txt. That file must be recorded wit
 The generator is separate from those of the model tests, so that they can change without a new recording.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Any, NamedTuple
 

@@ -4,8 +4,6 @@ As a program, it reads a list of logs from stdin and writes their outcomes to st
 the sources of every release, so it may use only names that all releases have.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from collections.abc import Iterator

@@ -11,8 +11,6 @@ and for a custom state machine if the release supports one:
 `tests/integration/cluster/test_recorded_data.py` opens them. The recording needs GNU tar and `fallocate`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

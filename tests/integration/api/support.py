@@ -1,7 +1,5 @@
 """Runs the `oarlock` command against real members."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 

@@ -1,7 +1,5 @@
 """A member drops a write whose client has left before the write was proposed (rule 8, write outcomes)."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,7 +1,5 @@
 """Access rights on real members: as commands switch them on, and on every member from that moment, whatever happens."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import pathlib

@@ -1,7 +1,5 @@
 """Bad input on every port of real members: a clear error, a counter that moves, nothing lost, no election."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections import Counter
@@ -99,7 +97,7 @@ async def raw_response(url: str, data: bytes) -> bytes:
         writer.write(data)
         while chunk := await asyncio.wait_for(reader.read(65536), PATIENCE_SECONDS):
             response += chunk
-    except (TimeoutError, ConnectionError):
+    except TimeoutError, ConnectionError:
         pass
     finally:
         writer.close()

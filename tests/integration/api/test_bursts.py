@@ -1,7 +1,5 @@
 """Sends bursts that exceed a real member's memory budget, directly and through proxies. Rule 53 (fair sharing)."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

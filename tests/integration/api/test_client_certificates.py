@@ -1,7 +1,5 @@
 """Tests client certificates on /v1, with a real member. tests/integration/etcd covers gRPC and the JSON gateway."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import http.client

@@ -1,7 +1,5 @@
 """Tests how a real member serves the console's files. tests/console tests the page in a browser."""
 
-from __future__ import annotations
-
 import pathlib
 import subprocess
 import sys

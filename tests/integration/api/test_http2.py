@@ -1,7 +1,5 @@
 """Tests the HTTP APIs of real members over HTTP/2 (rule 43, client lifecycle)."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

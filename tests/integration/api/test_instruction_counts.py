@@ -1,7 +1,5 @@
 """The cost of an operation must not grow. The test counts instructions, because timings vary on a busy host."""
 
-from __future__ import annotations
-
 import platform
 import sys
 

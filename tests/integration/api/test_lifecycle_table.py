@@ -1,7 +1,5 @@
 """Sends every kind of request, over every protocol, to a real member in every phase (rule 43, client lifecycle)."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """Tests the attribution of requests, the log of slow requests and `oarlock top --callers` against real members."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,7 +1,5 @@
 """Schemathesis asks a member whatever its own OpenAPI description allows, and what it does not."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import pathlib

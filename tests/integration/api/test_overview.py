@@ -1,7 +1,5 @@
 """Tests the overview API and `oarlock top` against real members."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import json

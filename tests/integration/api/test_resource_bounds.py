@@ -3,8 +3,6 @@
 Rule of this module: each bound is seen to be reached (the answer that says so), or the test has shown nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc
@@ -168,7 +166,7 @@ async def test_unfinished_request_bodies_share_one_memory_limit(tmp_path: pathli
             writer.write(head % (number, MIB + 1) + VALUE)  # and the last byte never comes
             try:
                 return await reader.readuntil(b"\r\n\r\n")
-            except (asyncio.IncompleteReadError, ConnectionError):
+            except asyncio.IncompleteReadError, ConnectionError:
                 return b""
 
         attacks = [asyncio.create_task(attack(number)) for number in range(3 * READING_BYTES // MIB)]

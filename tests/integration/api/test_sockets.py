@@ -1,7 +1,5 @@
 """Bad input on every port of a real process, through real sockets: a clear answer, a counter, nothing lost."""
 
-from __future__ import annotations
-
 import json
 import os
 import pathlib
@@ -77,7 +75,7 @@ def _exchange(port: int, data: bytes, *, half_close: bool = False) -> bytes:
                 connection.shutdown(socket.SHUT_WR)
             while chunk := connection.recv(65536):
                 received += chunk
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             pass
     return received
 

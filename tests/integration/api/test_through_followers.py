@@ -1,7 +1,5 @@
 """Every call through a member that does not lead, and what a member says when nobody does."""
 
-from __future__ import annotations
-
 import asyncio
 import pathlib
 from collections.abc import AsyncIterator

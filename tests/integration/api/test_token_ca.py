@@ -1,7 +1,5 @@
 """Tests `--tls-token-ca` with a real member: its certificates count only while authentication is enabled."""
 
-from __future__ import annotations
-
 import asyncio
 import pathlib
 

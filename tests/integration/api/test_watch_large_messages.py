@@ -1,7 +1,5 @@
 """Large watch messages over real sockets, to clients that read at different times."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 from contextlib import AsyncExitStack

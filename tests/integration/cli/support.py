@@ -1,7 +1,5 @@
 """A shell, member processes and awkward data for the tests of the `oarlock` command."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

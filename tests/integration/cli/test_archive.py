@@ -1,7 +1,5 @@
 """Runs `oarlock archive` against real members. Rule 54 (archives)."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

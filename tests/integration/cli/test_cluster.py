@@ -1,8 +1,6 @@
 """A cluster without Kubernetes, with the commands alone, as a person would make one: three `serve` members, a fourth
 and a fifth join, two leave, one is replaced; keys are written and read, and a backup is saved on the way."""
 
-from __future__ import annotations
-
 import json
 import os
 import pathlib

@@ -1,7 +1,5 @@
 """Tests examples/compose/compose.yaml, its guide and `make dashboard` with plain processes instead of containers."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import ssl

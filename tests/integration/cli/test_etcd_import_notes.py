@@ -1,7 +1,5 @@
 """Tests the notes that `oarlock cluster bootstrap --from` prints for an etcd snapshot, and the remedies they name."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.integration.cli.support import Shell, running

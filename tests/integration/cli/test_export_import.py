@@ -1,7 +1,5 @@
 """Runs `oarlock export` and `oarlock import` between two real clusters."""
 
-from __future__ import annotations
-
 import codecs
 import json
 import stat

@@ -1,7 +1,5 @@
 """The commands continue with another member when the first one is stopped and never responds."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 

@@ -1,7 +1,5 @@
 """The commands that a new user tries first behave as expected, against a real member of a new cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

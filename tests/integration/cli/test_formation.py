@@ -1,7 +1,5 @@
 """Forms clusters of real members with one `oarlock cluster bootstrap`. Rule 16 (cluster ID binding)."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

@@ -1,7 +1,5 @@
 """Follows docs/quick-start.md and docs/run/hosts.md as a reader would."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs `oarlock history` against real members."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """`oarlock lock` and `oarlock elect` without a terminal: the command behaves as it does without the wrapper."""
 
-from __future__ import annotations
-
 import json
 import os
 import select

@@ -1,7 +1,5 @@
 """`oarlock lock` at a terminal. Most tests also run without the wrapper, which validates their expectations."""
 
-from __future__ import annotations
-
 import os
 import signal
 import termios

@@ -1,7 +1,5 @@
 """Follows the messages of real members after a lost disk or a misspelled setting. Rule 16 (cluster ID binding)."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """A real member refuses to start without the TLS that it has used, and starts in every step of a TLS change."""
 
-from __future__ import annotations
-
 import datetime
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the playground of `oarlock dev` through its HTTP port. tests/console/test_playground.py tests its page."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

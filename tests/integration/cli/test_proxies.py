@@ -1,7 +1,5 @@
 """The commands work behind real nginx and HAProxy, with compression, a path prefix and error pages."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A cluster that has lost its quorum is recovered with one command: two of three disks are lost (rule 37)."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 import shutil

@@ -1,7 +1,5 @@
 """What watches, archivers and learners see if a real sole voter hides a key. Rule 51 (damage never spreads)."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from pathlib import Path

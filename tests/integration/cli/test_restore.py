@@ -1,7 +1,5 @@
 """All disks are lost, and a new cluster begins with a backup: by commands alone, as a person would do it (rule 35)."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 

@@ -1,7 +1,5 @@
 """Restores real members with `oarlock cluster bootstrap --archive`. Rule 54 (archives)."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import math

@@ -1,7 +1,5 @@
 """Creates a cluster with the defaults of `oarlock cluster`, and secures an open one as docs/run/security.md shows."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import socket

@@ -1,7 +1,5 @@
 """The archiver and the commands that stream need much less memory than the data, even if every key has changed."""
 
-from __future__ import annotations
-
 import base64
 import json
 import random

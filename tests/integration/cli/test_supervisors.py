@@ -1,7 +1,5 @@
 """Tests what systemd and scripts learn from real members: the start notification and `oarlock health`."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 from collections.abc import Iterator

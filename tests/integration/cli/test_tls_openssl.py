@@ -1,7 +1,5 @@
 """`oarlock member add` with certificates from the `openssl` command: it works, or it names the cause."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

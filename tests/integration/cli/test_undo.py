@@ -1,7 +1,5 @@
 """Rule 55 (undo): runs `oarlock diff` and `oarlock undo` against a real member."""
 
-from __future__ import annotations
-
 import base64
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Runs `oarlock usage` against real members."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

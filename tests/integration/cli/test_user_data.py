@@ -1,7 +1,5 @@
 """Awkward names, values, files and descriptors go through the commands, against a real member."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

@@ -1,7 +1,5 @@
 """Uses both clients as an application does, against `LocalStore`: listings, cancellation, transactions and logs."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy

@@ -1,7 +1,5 @@
 """Tests that an error about an invalid argument names the Python argument, and not a part of the HTTP request."""
 
-from __future__ import annotations
-
 import asyncio
 
 import httpx

@@ -1,7 +1,5 @@
 """oarlock.client against real members: it goes on to another member, and applies once."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Calls, waiters and watches leave a frozen member, and report wrong addresses and replaced clusters."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import http.server

@@ -1,7 +1,5 @@
 """A forked child never uses, renews or releases the connections, leases and locks of its parent."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """A cancellation, a timeout or Ctrl-C at any point of a lock's life leaves neither a holder nor a queue entry."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """The merged calls of both clients stay linearizable, and apply once, under faults, cancellations and an upgrade."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

@@ -1,7 +1,5 @@
 """A waiter with a short TTL keeps its place in a lock's queue when members hang or restart, also beside 0.7.0."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests merged calls, bulk calls and contending transactions of both clients against a real member."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import signal
@@ -103,7 +101,7 @@ async def test_merged_calls_have_the_same_results_and_errors_as_lone_calls(clien
                 for start in range(0, len(calls), size):
                     some = calls[start : start + size]
                     results = await asyncio.gather(*(call() for call in some), return_exceptions=True)
-                    summaries += map(summary, some, results)
+                    summaries += map(summary, some, results, strict=False)
         return summaries
 
     assert await run_all(100) == await run_all(1)

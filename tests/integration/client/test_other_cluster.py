@@ -1,7 +1,5 @@
 """Real members reject the requests of a client that belongs to a different cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The client, and plain HTTP, behind real nginx and HAProxy."""
 
-from __future__ import annotations
-
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -4,8 +4,6 @@ Nothing is lost, nothing doubled, and nothing stays held by a dead process. `OAR
 longer (`make test-long PART=soak`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Changes a credentials directory while both clients and the `oarlock` command use real members. No call may fail."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -1,7 +1,5 @@
 """Real members accept the writes of a client whose clock is behind theirs. Rule 30 (idempotency records)."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -1,7 +1,5 @@
 """Members that come back at other addresses: several at once, and all of them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib

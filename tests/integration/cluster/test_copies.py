@@ -1,7 +1,5 @@
 """Copied data directories of real members without Kubernetes (rules 38 and 39)."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Tests that real members report why they lost a leader, also beside a member of an earlier release."""
 
-from __future__ import annotations
-
 import asyncio
 import pathlib
 import re

@@ -1,8 +1,6 @@
 """Members on machines that allow little: few open files, addresses and threads. What is refused is told, and the member
 goes on."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Members whose URLs, certificates and advertised addresses are all IPv6 form a cluster."""
 
-from __future__ import annotations
-
 import datetime
 import pathlib
 import socket

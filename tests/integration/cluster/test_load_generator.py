@@ -1,7 +1,5 @@
 """The load itself, against a store in memory that keeps its word, and against one that does not."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

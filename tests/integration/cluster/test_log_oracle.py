@@ -1,7 +1,5 @@
 """The oracle of every test with real members: what it finds in their logs."""
 
-from __future__ import annotations
-
 import asyncio
 import pathlib
 import subprocess

@@ -3,8 +3,6 @@
 The reader is the test itself, at the other end of a named pipe that stands where a log file would.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.server

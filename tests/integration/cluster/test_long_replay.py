@@ -4,8 +4,6 @@ Rule of this module: the probes are those of the manifest, with their own time-o
 counts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib

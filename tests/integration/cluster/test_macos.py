@@ -1,7 +1,5 @@
 """Real members on an interpreter that has the system calls of macOS instead of those of Linux (see `tests/macos`)."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

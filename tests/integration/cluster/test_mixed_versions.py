@@ -3,8 +3,6 @@
 See rule 34 (mixed versions). `test_skipped_release.py` and `test_recorded_data.py` cover the older releases.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib

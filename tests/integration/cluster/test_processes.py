@@ -1,7 +1,5 @@
 """Real members through the days of a cluster, under a steady load: nothing acknowledged is lost, nothing doubled."""
 
-from __future__ import annotations
-
 import asyncio
 import pathlib
 

@@ -1,7 +1,5 @@
 """No voter leaves before its successor can serve, whichever release leads or joins (rule 13, promotion)."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib

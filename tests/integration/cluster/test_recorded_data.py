@@ -1,7 +1,5 @@
 """Opens the data directories and the backups that each release has stored (`tests/golden/releases/record.py`)."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import shutil

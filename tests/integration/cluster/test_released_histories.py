@@ -1,7 +1,5 @@
 """Rule 34 (mixed versions): replays the histories of tests/golden/kv with the sources of each release."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

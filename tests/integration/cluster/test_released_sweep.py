@@ -1,7 +1,5 @@
 """This version and earlier releases can each use a state file that the other has swept (safety rule 34)."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

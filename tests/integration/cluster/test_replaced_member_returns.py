@@ -1,7 +1,5 @@
 """The process of a force-deleted Pod may run again after its replacement. See rule 61 (requested replacements)."""
 
-from __future__ import annotations
-
 import asyncio
 
 import httpx

@@ -1,7 +1,5 @@
 """A member returns at a new IP address, while its URL still leads to the old address, as with a DNS cache."""
 
-from __future__ import annotations
-
 import asyncio
 import pathlib
 

@@ -1,7 +1,5 @@
 """Members refuse a rolling upgrade that skips a release, and lose nothing (rule 34, mixed versions)."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The three-member cluster of plain `make test`. It makes no assertion about speed, so it passes on a busy host."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

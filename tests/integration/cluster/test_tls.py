@@ -1,7 +1,5 @@
 """A running cluster goes over to TLS, member by member, and gets a new authority, while a client writes."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import pathlib

@@ -3,8 +3,6 @@
 The narrow token may read `app/` and `ro/`, write `app/` and `wo/`, and lock `jobs/`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Tests etcd's Cluster and Maintenance services, and the errors for methods that Oarlock does not support."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the series that etcd's dashboard needs in addition to those of its alerts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import httpx

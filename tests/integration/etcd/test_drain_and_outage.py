@@ -1,7 +1,5 @@
 """Follows open calls through a drain, a leadership transfer and a loss of quorum (rule 43, client lifecycle)."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from asyncio import to_thread

@@ -1,7 +1,5 @@
 """Checks the JSON gateway and etcd's health endpoints on real members. tests/etcd compares them with etcd."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests gRPC on the client port of real members, with grpcio as the client, with and without TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import socket

@@ -1,7 +1,5 @@
 """Tests etcd's KV service against three members. tests/etcd/differential compares its details with a real etcd."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator
 from pathlib import Path

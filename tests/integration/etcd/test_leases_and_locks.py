@@ -1,7 +1,5 @@
 """Tests etcd's Lease, Lock and Election services against three members, and that /v1 sees the same objects."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

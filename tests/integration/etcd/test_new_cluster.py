@@ -1,7 +1,5 @@
 """Checks responses that need a new cluster with one member."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

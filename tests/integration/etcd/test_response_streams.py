@@ -1,7 +1,5 @@
 """Tests RangeStream and the health service's Watch."""
 
-from __future__ import annotations
-
 from asyncio import Runner, SelectorEventLoop, to_thread
 
 import pytest

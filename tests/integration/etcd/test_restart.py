@@ -1,7 +1,5 @@
 """A restarted member never shows etcd's clients an earlier revision than it did before."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the Snapshot method and `oarlock snapshot export`. tests/etcd/export checks the files with a real etcd."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json
@@ -66,7 +64,7 @@ def children(member: MemberProcess) -> list[int]:
 def is_running(pid: int) -> bool:
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
 
 

@@ -1,7 +1,5 @@
 """Tests users, roles and passwords with real members (safety rule 36, replicated permissions)."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

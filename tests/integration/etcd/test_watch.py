@@ -1,7 +1,5 @@
 """Tests etcd's Watch service against three members, through a real gRPC client."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests crashes and rolling updates of a nondeterministic state machine on real members."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

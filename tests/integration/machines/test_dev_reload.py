@@ -1,7 +1,5 @@
 """Tests `oarlock dev` with a user's state machine: reloading, failure reports and the printed examples."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Members inside other programs, under plain uvicorn, at a path of their own."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

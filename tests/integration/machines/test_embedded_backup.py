@@ -1,7 +1,5 @@
 """Tests the backup and the restore of embedded members with the `oarlock` command."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Embedded members neither replace their cluster with an empty one nor write alone. Rule 16 (cluster ID binding)."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import shlex

@@ -1,7 +1,5 @@
 """An embedded member reports a damaged row as an error, and repairs it (rule 51, damage never spreads)."""
 
-from __future__ import annotations
-
 import os
 import re
 

@@ -1,7 +1,5 @@
 """Runs the example of docs/machines/embed.md, and tests the TLS, the health check and the errors of a deployment."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

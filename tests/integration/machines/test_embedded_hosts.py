@@ -1,7 +1,5 @@
 """Tests embedded members under real servers, and in programs that fork, exit or are interrupted."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

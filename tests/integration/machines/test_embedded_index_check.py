@@ -1,7 +1,5 @@
 """Restarts an embedded member with a refactored index function and a large table."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests the metrics, the console and the query time limit of an embedded member."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

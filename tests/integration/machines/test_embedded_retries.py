@@ -1,7 +1,5 @@
 """Tests that an embedded member retries through a leader change, and applies each command at most once."""
 
-from __future__ import annotations
-
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Tests that an embedded member works until the application's requests have ended, and never blocks the shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading

@@ -1,7 +1,5 @@
 """Tests `Member.in_thread`, which embeds a member in a synchronous program."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import itertools

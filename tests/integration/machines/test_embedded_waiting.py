@@ -1,7 +1,5 @@
 """Tests waiting commands, the present time and the command timeout on embedded members."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """Runs the shell commands in the docstring of each program in examples/, on other ports, and checks their output."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import re

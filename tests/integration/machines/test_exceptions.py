@@ -1,7 +1,5 @@
 """Tests that no exception of user code terminates a member process or the thread of an embedded member."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests failed timers and `NotYet.retry_after` on real members."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

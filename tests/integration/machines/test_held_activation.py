@@ -1,7 +1,5 @@
 """Takes real members through a held release, its rollback, a failing migration and a corrected release."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

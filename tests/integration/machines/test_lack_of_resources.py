@@ -1,7 +1,5 @@
 """A lack of resources fails one call of a custom state machine with a retryable error, and never halts its member."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator

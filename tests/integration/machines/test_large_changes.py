@@ -1,7 +1,5 @@
 """Tests changes that span many log entries, and large results, on real members."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

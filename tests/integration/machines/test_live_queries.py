@@ -1,7 +1,5 @@
 """Tests live queries on real members, over HTTP, with both clients, and on embedded members."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

@@ -1,7 +1,5 @@
 """Users' machines with mistakes, on real members; and `oarlock dev --reload`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import pathlib
@@ -90,5 +88,5 @@ def test_dev_restarts_its_members_when_the_file_changes(tmp_path: pathlib.Path) 
 def _query_result(port: int) -> str:
     try:
         return str(httpx.get(f"http://127.0.0.1:{port}/v1/queries/say", trust_env=False).json().get("result"))
-    except (httpx.HTTPError, json.JSONDecodeError):
+    except httpx.HTTPError, json.JSONDecodeError:
         return ""

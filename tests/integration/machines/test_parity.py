@@ -1,7 +1,5 @@
 """Runs the same calls through `LocalMember`, an embedded member and both clients, and against release 0.3.0."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -3,8 +3,6 @@
 The docstring of each test names the report.
 """
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import ThreadPoolExecutor
 

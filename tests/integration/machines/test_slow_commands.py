@@ -1,7 +1,5 @@
 """Tests commands that are slow, never finish, or hold the GIL, on real members."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

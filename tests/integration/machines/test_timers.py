@@ -1,7 +1,5 @@
 """Tests timers and cluster time on real members."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Upgrades clusters with a custom state machine: one member at a time from the previous release, and with a stop from
 release 0.2.0, in which every member executed each command."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import pathlib

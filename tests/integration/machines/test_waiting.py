@@ -1,7 +1,5 @@
 """Tests typed calls and waiting commands with the Python clients and three member processes."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from decimal import Decimal

@@ -4,8 +4,6 @@ The manual's tutorials and complete programs have their own tests, which take th
 depends on its page, so these tests supply its names, files and placeholders.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

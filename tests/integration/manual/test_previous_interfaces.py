@@ -4,8 +4,6 @@ The other tests with the fixture `previous` or `edition` run the examples, and v
 A code block that no test runs or checks needs a reason in the tables below.
 """
 
-from __future__ import annotations
-
 import ast
 import os
 import re

@@ -1,7 +1,5 @@
 """Tests the credentials and the errors of Azure Blob Storage. test_every_store.py tests its operations."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """Runs the same tests on a directory, Azurite, a real S3 server, and that server with other providers' responses."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

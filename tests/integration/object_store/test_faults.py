@@ -1,7 +1,5 @@
 """Puts a proxy in front of Azurite and a real S3 server, which loses responses and rejects deletions."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import AsyncIterator

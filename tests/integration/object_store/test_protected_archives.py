@@ -1,7 +1,5 @@
 """Applies the retention of an archive in Azurite and in a real S3 server, which themselves protect objects."""
 
-from __future__ import annotations
-
 import httpx
 import pytest
 from tests.azurite import server as azure_server

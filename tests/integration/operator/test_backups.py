@@ -1,7 +1,5 @@
 """The program of a backup's Job, over real members, into a directory, a real S3 server and Azurite."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import pathlib

@@ -1,7 +1,5 @@
 """Backups in a real S3 server: Object Lock, restricted credentials, missing features, errors and long listings."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

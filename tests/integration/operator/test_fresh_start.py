@@ -1,7 +1,5 @@
 """A new RaftCluster can start empty, although its members remember the cluster of a deleted one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

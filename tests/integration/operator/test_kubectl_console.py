@@ -1,7 +1,5 @@
 """Tests `kubectl raft console` with real members. tests/console/test_kubectl.py adds a real browser."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import stat

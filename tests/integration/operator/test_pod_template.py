@@ -1,7 +1,5 @@
 """The container of the pod template, run as the kubelet would run it, with these sources and the previous release."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

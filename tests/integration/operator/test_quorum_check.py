@@ -1,7 +1,5 @@
 """Runs the check before an eviction against real members."""
 
-from __future__ import annotations
-
 import pathlib
 from contextlib import aclosing
 

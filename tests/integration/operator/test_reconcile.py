@@ -1,7 +1,5 @@
 """The operator's passes over real members: each act that it knows is done to them, and nothing is lost."""
 
-from __future__ import annotations
-
 import pathlib
 from collections.abc import Awaitable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The operator recovers a lost quorum of real members. Only Kubernetes is a model."""
 
-from __future__ import annotations
-
 import pathlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The operator takes real members from plain HTTP to TLS and back, and replaces who signs, while somebody writes."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

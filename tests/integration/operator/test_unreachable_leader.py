@@ -1,7 +1,5 @@
 """Hides a real leader from the operator, while its followers still reach it."""
 
-from __future__ import annotations
-
 import pathlib
 
 import pytest

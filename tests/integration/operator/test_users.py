@@ -1,7 +1,5 @@
 """A RaftUser over real members: its token opens its own keys, and stays good while its rights are edited."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import pathlib

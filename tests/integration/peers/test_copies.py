@@ -1,7 +1,5 @@
 """The handshake rejects members of other scopes and second processes (rules 38 and 39), on real sockets."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

@@ -469,13 +469,13 @@ async def test_an_idle_stream_costs_one_empty_frame_each_heartbeat() -> None:
 class Impostor:
     """A listening socket that plays a member: `play` writes what it likes after the request has come."""
 
-    def __init__(self, play: Callable[["Impostor", asyncio.StreamWriter], object] | None) -> None:
+    def __init__(self, play: Callable[[Impostor, asyncio.StreamWriter], object] | None) -> None:
         self.me = TestMember("x")
         self.openings = 0
         self._play = play
         self._writers: list[asyncio.StreamWriter] = []
 
-    async def __aenter__(self) -> "Impostor":
+    async def __aenter__(self) -> Impostor:
         self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
         self.me.port = self._server.sockets[0].getsockname()[1]
         return self

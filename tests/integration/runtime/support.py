@@ -1,7 +1,5 @@
 """Runs a real Node in the process of the test."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

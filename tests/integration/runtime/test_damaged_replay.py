@@ -1,7 +1,5 @@
 """Damage that is found when a lost shared transaction is applied again (rules 49 and 51)."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """A real Node whose disk runs short: history expires while nobody writes, and what is left over makes room (rules 5,
 20, 24, 28). The member's clock is moved by hand, and each round of housekeeping is the test's own."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """A member that is frozen for the recovery of a lost quorum takes part in nothing, whatever happens to it (rule 37)."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import json

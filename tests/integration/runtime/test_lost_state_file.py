@@ -1,7 +1,5 @@
 """Tests a real Node whose files are deleted while it runs (rule 51, damage never spreads)."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Tests a real Node whose log does not belong to its state (rule 3, no silent truncation)."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

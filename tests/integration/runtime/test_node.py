@@ -1,7 +1,5 @@
 """A real Node in this process, alone on loopback: lives, deaths and resets of its directory (rules 2, 5, 16, 21)."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import errno

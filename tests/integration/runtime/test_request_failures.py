@@ -3,8 +3,6 @@
 `served_pair` and `running_member` fail a test whose member has halted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

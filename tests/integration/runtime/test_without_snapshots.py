@@ -1,7 +1,5 @@
 """Tests a real Node whose checkpoint is the only copy of its state (rules 37, 38 and 46)."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs the command `oarlock` with arguments, input and output as bytes, against members that a whole module shares."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Copies the directories of real members, and writes to a cluster meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

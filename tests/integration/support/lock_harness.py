@@ -3,8 +3,6 @@
 Every process starts in a session of its own, and the processes that remain in those sessions are killed after the test.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

@@ -1,7 +1,5 @@
 """Runs a custom state machine on three member processes, and calls it over HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib

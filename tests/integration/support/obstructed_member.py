@@ -5,8 +5,6 @@ Usage: python obstructed_member.py MARKER -c PROGRAM ARGUMENT...
 The member behaves as on a volume that has no space for the state. A real small volume would need root.
 """
 
-from __future__ import annotations
-
 import pathlib
 import sys
 from typing import Any

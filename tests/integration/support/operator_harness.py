@@ -3,8 +3,6 @@
 Rules of this module: a volume is a directory, by the uid of its claim; what is started here ends with the test.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

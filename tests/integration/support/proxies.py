@@ -5,8 +5,6 @@ nginx also buffers responses and normalizes paths. Tests that use this module mu
 need more than the virtual environment.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

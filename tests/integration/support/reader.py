@@ -10,8 +10,6 @@ expected output, in which a line `...` stands for omitted lines. The tests diffe
 * `oarlock dev` occupies the reader's first terminal, so it runs in a separate process next to the shell.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

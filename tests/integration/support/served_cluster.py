@@ -1,7 +1,5 @@
 """Runs members with their real ports in the test's process, so that a test can hold a member in any phase."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A cluster that the synchronous tests of one module share. Its event loop runs only while the cluster is changed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ and `scp` act on that directory. No user is created, and no file changes its own
 the command and the variables of the installed unit, whose other settings are ignored.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Runs embedded members in background threads of the test process, and defines the state machine for these tests."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The clients of the end-to-end tests work with real members, and the anonymous client notices an open member."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

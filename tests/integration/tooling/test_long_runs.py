@@ -1,7 +1,5 @@
 """Runs `make test-long` in pieces, with trivial scenarios in a real Git repository."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 import tempfile

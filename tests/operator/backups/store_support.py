@@ -1,7 +1,5 @@
 """Fake members and backup orders for the tests that write to a backup store."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import hashlib

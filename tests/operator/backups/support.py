@@ -1,7 +1,5 @@
 """Builds and advances backups and schedules in the fake Kubernetes API."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """An Azure destination reaches every Pod that uses the store, with either a Secret or a workload identity."""
 
-from __future__ import annotations
-
 import pytest
 
 from oarlock.cli.output import CommandError

@@ -1,7 +1,5 @@
 """RaftBackups and their schedules, as scenarios: once for each time, whole or not at all, and the newest stays."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from datetime import UTC, datetime, timedelta

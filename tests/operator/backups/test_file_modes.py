@@ -1,7 +1,5 @@
 """The files of a backup on a PVC are readable by the Pod's fsGroup, but not by other users."""
 
-from __future__ import annotations
-
 import stat
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`spec.finalBackup`: a RaftCluster goes once its last backup exists, and is never held up without a way out."""
 
-from __future__ import annotations
-
 import random
 from typing import Any, get_args
 

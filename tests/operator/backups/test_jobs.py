@@ -1,7 +1,5 @@
 """The Jobs of backups in a restrictive namespace, and the statuses that report what keeps them from running."""
 
-from __future__ import annotations
-
 import json
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Deletes stored backups in a store that protects some of them."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """RaftBackups and schedules that a backup tool or GitOps has re-created, in the same namespace or in another."""
 
-from __future__ import annotations
-
 import json
 from datetime import timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """How a backup is taken, over members that only speak: what may not be one never looks like one."""
 
-from __future__ import annotations
-
 import pathlib
 import tempfile
 from collections.abc import AsyncIterator

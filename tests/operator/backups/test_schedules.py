@@ -1,7 +1,5 @@
 """Schedules mean what they mean in a CronJob, also when the clocks change."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

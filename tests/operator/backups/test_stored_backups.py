@@ -1,7 +1,5 @@
 """The owner of a stored backup: only the owner changes it, and any order can look it up."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from pathlib import Path

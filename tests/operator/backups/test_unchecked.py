@@ -1,7 +1,5 @@
 """An unchecked backup is kept and reported, but nothing is deleted because of it."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from itertools import product
 

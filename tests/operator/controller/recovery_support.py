@@ -1,7 +1,5 @@
 """Requests and inspects a quorum recovery in the simulated cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.operator.fake.cluster import NAME, OpenSim, Sim

@@ -1,7 +1,5 @@
 """Helpers for the controller tests of certificates, rolling updates and users."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

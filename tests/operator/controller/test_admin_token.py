@@ -1,7 +1,5 @@
 """The admin token: never lost, never new beside members that know another one, and replaced while everybody goes on."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

@@ -1,7 +1,5 @@
 """The admin token, where others write or refuse its Secrets."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

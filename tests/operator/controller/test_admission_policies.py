@@ -1,7 +1,5 @@
 """A rejected or mutated child object is reported, and delays only the actions that need it."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.controller.support import (
     assert_quiet,

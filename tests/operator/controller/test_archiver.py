@@ -1,7 +1,5 @@
 """The archiver's Deployment follows its cluster, and the status follows the archiver."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

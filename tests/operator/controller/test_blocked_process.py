@@ -1,7 +1,5 @@
 """The operator's client recognizes a blocked process, whose kernel still accepts connections."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from datetime import UTC, datetime

@@ -3,8 +3,6 @@
 What the scenarios never may do is judged in `oracles` after every effect: N23 that a member does not reach another.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests `spec.tls.clientCA`: it is either enforced by every member, or the status says why it is not."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

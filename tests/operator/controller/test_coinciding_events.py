@@ -4,8 +4,6 @@ The oracles check every request. In addition, a drain must never be able to end 
 cluster must reach its spec when the fault has ended. CI tries two writes for each pair, and the long tests try all.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import functools

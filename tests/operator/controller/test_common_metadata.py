@@ -1,7 +1,5 @@
 """`spec.commonLabels` and `spec.commonAnnotations` reach every object, so that a policy can require them."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """A namespace that a backup tool copies or restores: the copy is isolated, says what it is, and can be detached."""
 
-from __future__ import annotations
-
 import base64
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """A slow step ends early enough for the reconcile to write a true status. These tests run in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A deleted Secret locks out no client without a warning."""
 
-from __future__ import annotations
-
 import base64
 import itertools
 import re

@@ -1,7 +1,5 @@
 """Safety rule 56 (evictions): the budget blocks drains that would end the quorum, but never the operator's repairs."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.controller.support import condition_text, disruptions, running, status
 from tests.operator.fake.cluster import NAME, OpenSim

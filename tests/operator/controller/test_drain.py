@@ -1,7 +1,5 @@
 """The operator drains a member before it removes the member. The oracles N30 and N31 check every step."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Safety rule 60 (operations beside a fault): rollbacks, limits and second faults beside a member that stays sick."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.builders import NOW, configuration, member_status, world
 from tests.operator.controller.support import condition_text, disruptions, progressing, running, status

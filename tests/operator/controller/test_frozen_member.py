@@ -1,7 +1,5 @@
 """A member that its disk blocks has one diagnosis, and delays a rotation for only five minutes (safety rule 60)."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

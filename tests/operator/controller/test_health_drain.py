@@ -1,7 +1,5 @@
 """Safety rule 58 (impaired members): an isolated member leaves the Service only while the others can serve."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

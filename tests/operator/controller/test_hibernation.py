@@ -1,7 +1,5 @@
 """Hibernation: no pods, and nothing else that changes; then the same members, whatever happened meanwhile."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

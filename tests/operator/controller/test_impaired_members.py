@@ -1,7 +1,5 @@
 """Safety rule 58 (impaired members): evictions, updates and transfers beside a member that is slow or hung."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.builders import node_id, world
 from tests.operator.controller.support import disruptions, progressing, running, status

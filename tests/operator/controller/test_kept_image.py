@@ -1,7 +1,5 @@
 """An operator with the current default repository takes over clusters that run images in the former one."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.controller.support import condition_text, pods
 from tests.operator.fake.cluster import NAME, OpenSim, Sim

@@ -4,8 +4,6 @@
 everything must finish without another edit.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import product
 

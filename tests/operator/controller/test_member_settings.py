@@ -1,7 +1,5 @@
 """The member settings of a RaftCluster reach `oarlock serve`, and the operator's own timing respects them."""
 
-from __future__ import annotations
-
 from dataclasses import astuple, replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Planned restarts always leave one Pod whose current address the clients of Pod names have had time to learn."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

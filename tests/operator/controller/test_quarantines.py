@@ -1,7 +1,5 @@
 """The operator deletes no PVC that holds a quarantine which is not expendable, and names the remedy."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.controller.support import condition_text
 from tests.operator.fake.cluster import NAME

@@ -1,7 +1,5 @@
 """Injects a second fault between the operator's observation and its eviction."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.controller.support import condition_text, disruptions, progressing
 from tests.operator.fake import admin_api

@@ -4,8 +4,6 @@
 return, two clusters that accept writes, and a survivor that lacks the longest log.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 from typing import Any

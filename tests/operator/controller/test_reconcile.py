@@ -1,7 +1,5 @@
 """Whole passes over a simulated Kubernetes with simulated members: what a user does, and what fails meanwhile."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Deleted and applied again at any moment: what becomes of the volumes, and of what is on them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """RaftUsers without a cluster, and RaftUsers and client Secrets that a backup tool or GitOps has created again."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests a cluster whose `spec.auth` was removed under an operator of release 0.7, which kept no record of it."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.controller.support import AuthSim, condition_text, erase_records
 from tests.operator.fake.cluster import NAME, FakeKube

@@ -1,7 +1,5 @@
 """The operator's second and later recoveries and backups: nothing that an earlier one left behind may disturb them."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A requested replacement finishes. `oracles.check_forced_deletion` checks rule 61 (requested replacements)."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.controller.support import condition_text
 from tests.operator.fake import admin_api

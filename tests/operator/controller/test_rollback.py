@@ -1,7 +1,5 @@
 """When a template is taken back, and when it must not be."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Rolling updates, roll-back, pause and the slot of operations: whole passes over the simulated Kubernetes."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.controller.support import disruptions, progressing, running, status
 from tests.operator.fake.cluster import NAME, Crash, OpenSim, Sim

@@ -1,7 +1,5 @@
 """Several RaftClusters under one operator: what they share is kept between them, in whatever order their passes run."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

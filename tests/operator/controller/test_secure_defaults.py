@@ -1,7 +1,5 @@
 """A new cluster is secure without being asked, and an existing cluster never changes by omission (safety rule 64)."""
 
-from __future__ import annotations
-
 import base64
 import json
 

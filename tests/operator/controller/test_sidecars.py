@@ -1,7 +1,5 @@
 """A sidecar can make a Pod unready while its member works. The operator and the plugin keep the two apart."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Snapshots by the clock, by entries and by annotation: who is asked, in which order, and what stands in status."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Another storage class on a running cluster: one more member first, then one volume after the other."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests safety rule 63 (updates and outages). tests/operator/update_fuzzer.py combines these cases at random."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """A cluster of a release before the previous one keeps its Pods, until it resumes from hibernation with a new image."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Tests how the operator issues, renews and revokes the client certificates of RaftUsers."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A planned rotation of a RaftUser's token leaves no moment in which a mounted token is rejected."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.controller.support import AuthSim
 from tests.operator.fake.cluster import Crash

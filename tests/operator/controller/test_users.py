@@ -1,7 +1,5 @@
 """`spec.auth` and RaftUsers, as scenarios: a Secret first, then its token; whatever happens in between, and to both."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 

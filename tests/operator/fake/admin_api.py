@@ -1,7 +1,5 @@
 """Implements the members' admin API on a `Sim`, with the preconditions and error codes of the real API."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from itertools import combinations
 from typing import TYPE_CHECKING, NamedTuple
@@ -74,7 +72,7 @@ class FakeMembers(AccessCalls):
             self.operator_view.barrier = (disk.node_id, group.term)
         return admin_models.BarrierResponse(index=group.index, term=group.term)
 
-    async def watch_new_entry(self, leader: Endpoint) -> AsyncGenerator[tuple[int, admin_models.StatusResponse], None]:
+    async def watch_new_entry(self, leader: Endpoint) -> AsyncGenerator[tuple[int, admin_models.StatusResponse]]:
         """Replication takes no time here, so there is only one report. It does not change the operator's view."""
         await self.sim.before("new entry", "Member", leader.ip)
         pod, disk = self._at(leader)

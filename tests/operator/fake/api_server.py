@@ -4,8 +4,6 @@ Like a real API server, it enforces UIDs, resourceVersions, immutable fields and
 tests/operator/oracles.py detect the requests that the operator must never make.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from tests.operator import oracles

@@ -1,7 +1,5 @@
 """Gives a simulated archiver's Deployment a Pod, which responds with `Sim.archiver_status`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from tests.operator.fake.api_server import FakeKube

@@ -1,7 +1,5 @@
 """Models the authentication state of the fake members, and the admin calls that change it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 

@@ -3,8 +3,6 @@
 A Job's outcome is random. It succeeds, fails, is killed partway, or loses its termination message.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from datetime import UTC, datetime, timedelta

@@ -8,8 +8,6 @@ Nothing runs in the background. A test advances the controllers and Raft with `s
 controllers in controllers.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Iterator

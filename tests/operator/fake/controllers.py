@@ -9,8 +9,6 @@ behaviors, which were observed on Kubernetes 1.36:
 * A PVC is not deleted while a Pod refers to it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import marshal

@@ -9,8 +9,6 @@
 The seed determines everything. There are no real clocks or threads, and tasks switch only in `before`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import marshal
 import random

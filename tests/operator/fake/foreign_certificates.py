@@ -1,7 +1,5 @@
 """Issues certificates as the CAs of many clusters do, without the key identifiers that Python 3.13 requires."""
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 import ssl

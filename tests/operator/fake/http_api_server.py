@@ -1,7 +1,5 @@
 """Runs a minimal API server on loopback, to test responses that a real server rarely sends."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Admission policies for `Sim.policies`, and a cluster that has every kind of child object."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -6,8 +6,6 @@ configuration, and a log that is at least as long as theirs (Raft paper, section
 `acked`, an acknowledged write was lost, which violates invariant I22.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 

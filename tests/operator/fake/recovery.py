@@ -3,8 +3,6 @@
 tests/simulation/scenarios/recoveries.py tests the real implementation.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from tests.operator import oracles

@@ -1,7 +1,5 @@
 """Runs the operator's loops, Leases and read cache against a `Sim` in virtual time, and counts the API requests."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Models the Pods' certificate files, the TLS handshakes that they permit, and the related status fields."""
 
-from __future__ import annotations
-
 import base64
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -1,7 +1,5 @@
 """What a backup tool such as Velero does to a namespace, applied to a `Sim`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection
 from dataclasses import replace

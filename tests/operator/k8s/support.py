@@ -1,7 +1,5 @@
 """An isolated environment and an idle operator for the tests of the Kubernetes client."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The operator's client of the API server, on answers that a real one gives rarely."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Unrelated objects in a cluster's namespace are read only when necessary, and are never kept."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

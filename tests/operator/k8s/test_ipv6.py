@@ -1,7 +1,5 @@
 """The operator reaches the API server and a backup's Job at IPv6 addresses."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

@@ -1,13 +1,10 @@
 """How the API server is reached, and as whom: by our own client, and by the watches."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import ssl
 import time
 from pathlib import Path
-from typing import Any
 
 import pytest
 from aiohttp import web
@@ -183,19 +180,6 @@ async def test_unsupported_proxy_scheme_is_reported_without_its_password(tmp_pat
     assert "secret" not in str(error.value)
 
 
-@pytest.fixture
-def as_python_313(monkeypatch: pytest.MonkeyPatch) -> None:
-    plain = ssl.create_default_context
-
-    def strict(*arguments: Any, **options: Any) -> ssl.SSLContext:
-        context = plain(*arguments, **options)
-        context.verify_flags |= ssl.VERIFY_X509_STRICT
-        return context
-
-    monkeypatch.setattr(ssl, "create_default_context", strict)
-
-
-@pytest.mark.usefixtures("as_python_313")
 async def test_ca_without_key_identifiers_and_tls_server_name_are_supported(tmp_path: Path) -> None:
     clusters = Clusters()
     clusters.add("demo")

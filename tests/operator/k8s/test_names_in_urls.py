@@ -1,7 +1,5 @@
 """A name from a spec cannot change which resource the operator asks for."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import httpx

@@ -1,7 +1,5 @@
 """Which way a request takes: the rules of Go's httpproxy, which `kubectl` and Kubernetes' own components keep."""
 
-from __future__ import annotations
-
 import pytest
 
 from oarlock_operator.k8s.proxy import proxy_for

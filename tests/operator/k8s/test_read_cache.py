@@ -1,7 +1,5 @@
 """Tests the read cache of safety rule 44 (one operator per cluster), and lists across several namespaces."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Kubernetes objects and stored backups for the tests of `kubectl raft`."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ Nothing else heals a fault. It ends only when its cause is gone: the member has 
 has more memory.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 

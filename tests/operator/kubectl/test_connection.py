@@ -1,7 +1,5 @@
 """How `kubectl raft` runs kubectl: global flags, logins and time limits. A script in PATH records the calls."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`kubectl raft`: what doctor finds on clusters made by hand, what status shows, and how kubectl's errors are read."""
 
-from __future__ import annotations
-
 import ast
 import json
 import pathlib

@@ -1,7 +1,5 @@
 """The doctor never finds nothing while a condition reports a fault, and its remedies fit the cause."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import replace

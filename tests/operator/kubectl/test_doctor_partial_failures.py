@@ -1,7 +1,5 @@
 """Checks `doctor` with impaired members, and with Pods in which it cannot execute anything."""
 
-from __future__ import annotations
-
 import threading
 from dataclasses import replace
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """`doctor` explains a blocked drain, and names a zone that holds a majority."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The list of a store, the choice of its latest backup, and the spec that a restore takes from it."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

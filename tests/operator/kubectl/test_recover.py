@@ -1,7 +1,5 @@
 """`kubectl raft recover` over a simulated cluster: each time that it looks, the operator has made a pass."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """`kubectl raft restore`, over a namespace that is a few objects: what it deletes, makes and follows."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 import tempfile

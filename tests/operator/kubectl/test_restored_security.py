@@ -1,7 +1,5 @@
 """Tests which TLS and authentication `kubectl raft restore` gives to a replacement and to a copy."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

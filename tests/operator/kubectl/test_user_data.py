@@ -1,7 +1,5 @@
 """`kubectl raft` treats names and messages as data. A script in PATH stands in for kubectl."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

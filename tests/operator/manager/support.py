@@ -1,7 +1,5 @@
 """Harnesses for the operator's reconcile loops and its process."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -1,7 +1,5 @@
 """An idle cluster costs few API requests, and is still repaired promptly. These tests run in virtual time."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.controller.support import AuthSim, condition_text
 from tests.operator.fake.cluster import NAME, NAMESPACE

@@ -1,7 +1,5 @@
 """Tests the Leases of safety rule 44 (one operator per cluster) in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

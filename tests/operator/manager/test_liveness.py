@@ -1,7 +1,5 @@
 """Which states of watches and background tasks make the operator restart."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

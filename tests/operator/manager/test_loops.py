@@ -1,7 +1,5 @@
 """The loops: woken, never lost, never ended by an error; and the ClusterLease, judged on our own clock."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import Any

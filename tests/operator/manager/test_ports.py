@@ -1,7 +1,5 @@
 """The edges: the client of members, and the port for metrics and liveness."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

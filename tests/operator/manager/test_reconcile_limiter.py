@@ -1,7 +1,5 @@
 """Concurrent reconciles are bounded, and no cluster starves another. These tests run in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import defaultdict

@@ -1,8 +1,6 @@
 """SIGTERM ends the operator's process in order, whatever it waits for. Status 0: without a handler it would be -15, and
 as the first process of a container it would not end at all."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The command `oarlock-operator`: what keeps it from starting is said in a sentence, with the remedy."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

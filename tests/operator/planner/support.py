@@ -1,7 +1,5 @@
 """Builds the planner's input, and reads its decisions and the resulting conditions."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The rule of access rights on worlds made by hand: each step, and each refusal."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """The operator's own certificates can be issued for every valid name, and OpenSSL accepts the names in them."""
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 from dataclasses import replace

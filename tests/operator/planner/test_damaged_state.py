@@ -1,7 +1,5 @@
 """The operator reports a damaged state, and leaves its repair to the member (rule 51, damage never spreads)."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.builders import configuration, member_status, world
 from tests.operator.planner.support import decide

@@ -1,7 +1,5 @@
 """Members that hold different states: it is said, and nothing is done that could remove the right copy."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

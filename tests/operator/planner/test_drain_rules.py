@@ -1,7 +1,5 @@
 """Checks which members the planner drains, and when."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The operator removes a working voter only when the others can serve (rule 13, unique peer URLs and promotion)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The operator passes on a certificate of cert-manager, Vault or openssl exactly if members would accept it."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The operator names the cause when a given certificate or key is unusable, and never passes it on to members."""
 
-from __future__ import annotations
-
 import datetime
 from pathlib import Path
 

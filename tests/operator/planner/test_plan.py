@@ -1,7 +1,5 @@
 """The diagnosis and the planner, rule by rule, on worlds made by hand; and their invariants on random ones."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -3,8 +3,6 @@
 The reference counts majorities itself, and shares no code with the operator.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """A quorum recovery accepts only a cluster that was recovered from the lost cluster. See rule 37 (quorum recovery)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The rolling update, rule by rule on worlds made by hand: what may be restarted, when, and what is given up."""
 
-from __future__ import annotations
-
 import copy
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """The field managers across a restore in place. tests/apiserver checks the result with Helm and kubectl."""
 
-from __future__ import annotations
-
 import pytest
 
 from oarlock_kubectl.restore.spec import build_cluster_manifest

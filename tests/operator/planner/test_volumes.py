@@ -1,7 +1,5 @@
 """Lost disks and volumes: what proves a loss, what is done about it, and what stands in the way."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

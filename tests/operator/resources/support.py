@@ -1,7 +1,5 @@
 """Builds clusters for the tests of the rendered resources."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.operator.builders import world

@@ -1,7 +1,5 @@
 """The child objects as manifests: secure, stable, and named for ever. And the CRD, generated and checked in."""
 
-from __future__ import annotations
-
 import copy
 from dataclasses import replace
 from typing import Any

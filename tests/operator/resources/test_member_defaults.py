@@ -1,7 +1,5 @@
 """New clusters get default requests, and clusters without recorded defaults keep their Pods' resources."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

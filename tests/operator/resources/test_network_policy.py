@@ -1,7 +1,5 @@
 """The NetworkPolicy, as a network that enforces it would read it: who may open which port."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

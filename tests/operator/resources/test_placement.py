@@ -1,7 +1,5 @@
 """New clusters prefer different zones, unless the user or the namespace decides otherwise."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.builders import world
 from tests.operator.controller.support import disruptions

@@ -1,7 +1,5 @@
 """What service meshes and Argo CD read from the objects of a cluster."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.fake.cluster import NAME, OpenSim
 from tests.operator.resources.support import cluster

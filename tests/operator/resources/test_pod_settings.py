@@ -1,7 +1,5 @@
 """`spec.pod` and `spec.service`: what is the user's of the members' pods and of their Services, and what is not."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

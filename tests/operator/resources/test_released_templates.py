@@ -1,7 +1,5 @@
 """Existing specs keep the Pod templates that the previous release rendered. A change restarts every member."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import subprocess

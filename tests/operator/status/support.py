@@ -1,7 +1,5 @@
 """Reads what a status reports to users and to deployment tools, and the exported condition metric."""
 
-from __future__ import annotations
-
 import random
 import re
 

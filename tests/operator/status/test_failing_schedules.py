@@ -1,7 +1,5 @@
 """A failing backup schedule appears in the status of its cluster."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Errors, stuck operations and rejected pods appear in the status, and nothing is repeated without backoff."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import re

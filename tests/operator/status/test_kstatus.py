@@ -1,7 +1,5 @@
 """Reconciling and Stalled follow rule 45 (truthful status). `status_oracles` also checks each write of these tests."""
 
-from __future__ import annotations
-
 import random
 from datetime import timedelta
 from typing import Any

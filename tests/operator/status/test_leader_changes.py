@@ -1,7 +1,5 @@
 """Tests the cause in the Event `LeaderChanged`."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.overview_observations import activity, node_id, observe
 

@@ -1,7 +1,5 @@
 """A recovered or growing cluster of three has too few Nodes."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.controller.recovery_support import ask, bootstrap_record, voters
 from tests.operator.fake.cluster import NAME, OpenSim, Sim

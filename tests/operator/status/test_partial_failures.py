@@ -1,7 +1,5 @@
 """Checks that the conditions name slow and half-broken members, in messages that do not follow the measurements."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.fake.cluster import NAME
 from tests.operator.status.support import Observed

@@ -1,7 +1,5 @@
 """Checks the status for Pod states that the fake kubelet does not produce. The Pods' statuses follow a real kubelet."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.fake import controllers
 from tests.operator.fake.cluster import NAME, NAMESPACE

@@ -1,7 +1,5 @@
 """Deployment tools wait for the spec, but not for a sick member. See rule 45 (truthful status)."""
 
-from __future__ import annotations
-
 import pytest
 from tests.operator.controller.support import condition_text
 from tests.operator.fake.cluster import OpenSim

@@ -1,7 +1,5 @@
 """What a user reads: status, its conditions as sentences, and Events for what changed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any

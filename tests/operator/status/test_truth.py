@@ -4,8 +4,6 @@ The checks read only what a user sees: the columns of `kubectl get`, the conditi
 comes from the fake cluster, and uses none of the operator's code.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import re

@@ -1,7 +1,5 @@
 """Checks the reports and the operator's restraint while only the followers can reach the leader."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 

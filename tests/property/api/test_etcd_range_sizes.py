@@ -1,7 +1,5 @@
 """Compares etcd's Range with a reference, on ranges that span many pages and long stretches of deleted keys."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

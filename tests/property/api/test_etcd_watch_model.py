@@ -4,8 +4,6 @@ It checks safety rule 42 (watch progress): no event is lost, repeated or reorder
 correct place to resume. The size limits are reduced, so that small revisions take the paths of large revisions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections import Counter

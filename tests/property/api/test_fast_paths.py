@@ -5,8 +5,6 @@ Each request is a plain fast-path request with a few changes, so many of them na
 test_header_cache.py covers the shortcut around the HTTP parser.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import AsyncIterator, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Whatever a request with a known head is taken for, the parser takes it for the same."""
 
-from __future__ import annotations
-
 import random
 
 import httptools

@@ -1,7 +1,5 @@
 """JSON bodies of the client port: whatever they are, an answer; and what is looked at beside their parser, is seen."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Rule 8 (outcomes) in the HTTP layer: random pipelines of valid and broken requests, against a real member."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

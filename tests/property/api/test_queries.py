@@ -5,8 +5,6 @@ The whole applications are asked, with the bytes as they are: which reader gets 
 client library would mend what is sent. The readers alone are in test_parsers.py, with a bound on their memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

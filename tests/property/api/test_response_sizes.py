@@ -1,7 +1,5 @@
 """Responses of a real member for ranges below, at and above each page size, with the real limits."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Iterable

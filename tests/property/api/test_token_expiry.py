@@ -3,8 +3,6 @@
 Members cache a token for a second, and expiry changes no replicated state, so only the clock can invalidate the token.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

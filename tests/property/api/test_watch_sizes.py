@@ -1,7 +1,5 @@
 """Several watchers receive large revisions at the same time, at different speeds, with the real size limits."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -3,8 +3,6 @@
 As a program, it archives histories with the sources on PYTHONPATH, which may be those of release 0.4.0.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import random

@@ -1,7 +1,5 @@
 """Builds an archive from a given log, and records the states that it must restore."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Whatever steps the clocks make, a restore to a time is right or is refused. Rule 54 (archives)."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from contextlib import suppress

@@ -3,8 +3,6 @@
 The real archiver runs in virtual time against a directory and a real state. Each restore is compared with a ledger.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

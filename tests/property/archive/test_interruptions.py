@@ -4,8 +4,6 @@ A run covers the claim, the first base, later bases and the retention, while a c
 archiver must report no problem, no timeline may have a gap or mix two histories, and the last write must be restorable.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import inspect

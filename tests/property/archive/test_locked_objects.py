@@ -1,7 +1,5 @@
 """Applies the retention to random archives in a store that rejects some requests. Rule 54 (archives)."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A reader downloads only a limited number of chunks, and of bytes, ahead of the replay."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

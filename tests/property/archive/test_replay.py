@@ -1,7 +1,5 @@
 """A restore from an archive is exact, or it fails. Rule 54 (archives)."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A restart of the archiver neither loses the waiting log nor ends the encryption. Rule 54 (archives)."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs the real archiver in virtual time, against a directory and a real state."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import random

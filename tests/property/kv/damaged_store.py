@@ -1,7 +1,5 @@
 """A store that has every kind of record, and the reads and commands that the damage tests run on it."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Compares a stored state and its history with the reference model."""
 
-from __future__ import annotations
-
 from tests.property.kv.support import (
     KEYS,
     LEASES,

@@ -1,7 +1,5 @@
 """Hypothesis strategies for transactions, leases and locks."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from oarlock.kv.commands import (

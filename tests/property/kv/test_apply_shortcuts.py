@@ -3,8 +3,6 @@
 Many of the commands are near misses: they differ in one property from a command that may take a shortcut.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Rule 29 (leases): a keepalive that is acknowledged ahead of an earlier leader's entries agrees with applying them."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from pathlib import Path

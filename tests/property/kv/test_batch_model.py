@@ -1,7 +1,5 @@
 """Compares batches of writes and increments with the model, in which each write of a batch is a command of its own."""
 
-from __future__ import annotations
-
 import tempfile
 from contextlib import closing
 from pathlib import Path

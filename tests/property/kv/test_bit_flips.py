@@ -1,7 +1,5 @@
 """Rule 50 (record checks): a flipped bit in a key or a record never changes a result, and every full check finds it."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections import Counter

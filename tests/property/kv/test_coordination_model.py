@@ -1,8 +1,6 @@
 """Transactions, leases and the queues of locks against a model in plain dictionaries: whatever is proposed, in whatever
 groups and slices it is applied."""
 
-from __future__ import annotations
-
 import tempfile
 from contextlib import closing
 from pathlib import Path

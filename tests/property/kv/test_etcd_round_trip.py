@@ -1,7 +1,5 @@
 """A store that is exported to etcd's format and imported again serves the same data."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

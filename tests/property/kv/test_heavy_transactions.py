@@ -1,7 +1,5 @@
 """Rule 29 (leases) on three real members in virtual time: heavy transactions do not cost other clients their locks."""
 
-from __future__ import annotations
-
 from functools import partial
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Compares pins, the sweep, the watchable history and the revision hash with a model that keeps every state."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The store against a model of a dozen lines: any commands, any grouping, any reads, compaction and sweeps between."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

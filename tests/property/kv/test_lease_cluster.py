@@ -1,7 +1,5 @@
 """Lease and lock timing over HTTP, on three real members in virtual time: pauses, failovers and lagging followers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

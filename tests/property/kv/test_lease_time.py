@@ -1,7 +1,5 @@
 """The leader's count of lease time, compared with a model across pauses, checkpoints and leader changes (rule 29)."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ In the model, a client holds a lock from the response that grants the lock until
 a client use the same lease, so they share one queue entry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

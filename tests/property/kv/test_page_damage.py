@@ -5,8 +5,6 @@ Once the damaged pages are fenced (rule 51, damage never spreads), only right re
 Each trial runs in a forked process, because LMDB can crash on a damaged page.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import os
 import random

@@ -1,7 +1,5 @@
 """Compares range transactions and reads by bounds with a model, including reads in the middle of a revision."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Iterator

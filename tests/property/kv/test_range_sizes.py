@@ -1,7 +1,5 @@
 """Commands over more keys than one internal part or page holds, compared with the model at the real sizes."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A backup of whatever state restores to what was in it, whole or one prefix of it (rule 35)."""
 
-from __future__ import annotations
-
 import tempfile
 from contextlib import closing
 from pathlib import Path

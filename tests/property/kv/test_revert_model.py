@@ -1,7 +1,5 @@
 """Rule 55 (undo): compares Revert and the search for deleted keys with the model, whenever the sweep runs."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Compares the sizes by prefix and the stored number of keys with values that are computed naively."""
 
-from __future__ import annotations
-
 import random
 import tracemalloc
 from contextlib import closing

@@ -5,8 +5,6 @@ One seed is one run: a fault phase of random actions, then a healing phase. The 
 counter at zero means that the test no longer tests what it says, and fails it.
 """
 
-from __future__ import annotations
-
 import pickle
 import random
 from collections import Counter

@@ -5,8 +5,6 @@ Rules of this module: what is expected is worked out from lists of terms, and ne
 correct leader can send is sent, but for the one test of a leader that is not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import combinations_with_replacement, takewhile
 

@@ -4,8 +4,6 @@ Rules of this module: what is expected is worked out from the case, and never by
 needs a cluster, its faults are listed and not drawn.
 """
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

@@ -4,8 +4,6 @@ The cluster checks every invariant after every input. A majority must then finis
 failed member. See rule 14 (joint consensus).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import count

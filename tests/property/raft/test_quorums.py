@@ -3,8 +3,6 @@
 Member `a` makes the decisions. See rules 9 (linearizable reads) and 14 (joint consensus).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import product
 

@@ -3,8 +3,6 @@
 The model of a power loss is the worst one: every page that differs from the last sync of its file becomes garbage.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import errno

@@ -7,8 +7,6 @@ LMDB's own writes are not in here, nor are those of a fetch (peers/snapshot_fetc
 `publish` below writes the staged file in its place.
 """
 
-from __future__ import annotations
-
 import copy
 import hashlib
 import itertools

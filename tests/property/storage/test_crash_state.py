@@ -4,8 +4,6 @@ The states are real LMDB files on the simulated disk. The model is a second stor
 safety rules 21 (state file reuse) and 46 (checkpoints).
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import itertools

@@ -6,8 +6,6 @@ Rules of this module: the oracle is the replay of a prefix of the frames (tests/
 nothing else; an oracle that finds nothing in a log whose syncs are left out is none.
 """
 
-from __future__ import annotations
-
 import copy
 import random
 import sys

@@ -1,7 +1,5 @@
 """Reads from the log on disk, recovery of only its end, and format 2 (rule 48, log tail)."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import tracemalloc

@@ -7,15 +7,12 @@ Rules of this module: the snapshots are real states of the store we ship; the ch
 damage.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import TypeAlias
 
 import pytest
 from tests.support.disk.fake_filesystem import SimulatedFiles
@@ -33,7 +30,7 @@ from oarlock.storage.snapshots import SnapshotStore
 
 DIRECTORY = Path("/snapshots")
 PAGE = 4096
-Damage: TypeAlias = Callable[[], Callable[[], None]]  # does it, and gives what undoes it
+type Damage = Callable[[], Callable[[], None]]  # does it, and gives what undoes it
 
 
 def states() -> list[tuple[SnapshotMeta, bytes]]:

@@ -5,8 +5,6 @@ Rules of this module: the model is a set of places with their bytes; after a cra
 the call that was cut off, or any step towards what it would have become, and nothing else.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 from collections import Counter

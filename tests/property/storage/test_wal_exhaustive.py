@@ -1,8 +1,6 @@
 """A small log, damaged in every way that can be counted: each bit turned over, the end cut off at each byte, a crash at
 each operation. The oracle is one sentence: never silently shorter than what a watermark vouches for (rules 2-4)."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 import random
@@ -76,7 +74,7 @@ def outcome_of_every_flip(disk: SimulatedFiles, shortest: int) -> dict[str, int]
             count = states.get(state_of(recover(disk)), -1)
             assert count >= shortest, f"{path.name} byte {offset} bit {bit}: {count} frames are left, silently"
             seen["harmless" if count == len(FRAMES) else "cut"] += 1
-        except (Corrupt, NewerFormat):
+        except Corrupt, NewerFormat:
             seen["corrupt"] += 1
         disk.flip(path, offset, bit)
     return seen
@@ -149,7 +147,7 @@ def test_oracle_detects_a_missing_checksum(monkeypatch: pytest.MonkeyPatch) -> N
         start = header.position.offset - base + HEADER_BYTES
         try:
             return msgspec.msgpack.decode(data[start : start + header.length], type=Frame)
-        except (msgspec.MsgspecError, UnicodeDecodeError):
+        except msgspec.MsgspecError, UnicodeDecodeError:
             return real(data, header, base)
 
     monkeypatch.setattr(segment, "decode_frame", unchecked)

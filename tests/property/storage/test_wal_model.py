@@ -1,8 +1,6 @@
 """The log against a model, on a disk that forgets: what was acknowledged or recovered is there after any crash, what
 was not is there whole or not at all, and truncated entries never return (rules 1-6)."""
 
-from __future__ import annotations
-
 import errno
 import random
 from collections import Counter
@@ -164,7 +162,7 @@ class LogOnBadDisk(RuleBasedStateMachine):
                 self.append(sizes, 2)
             self.wal.write_watermark()
             self.wal.prepare()
-        except (Crash, OutOfSpace):
+        except Crash, OutOfSpace:
             pass
         self.disk.fail = crash_at(at // 2)
         self.disk.power_loss()

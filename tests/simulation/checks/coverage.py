@@ -4,8 +4,6 @@ The long tests fail if no run reaches one of POINTS, because that situation woul
 changes a member's behavior.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Callable, MutableMapping

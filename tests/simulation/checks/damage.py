@@ -6,8 +6,6 @@ or a backup can receive. It recognizes a damaged record by its bytes, independen
 Bits flip only in keys and records. A flip in LMDB's page structure could crash the process that runs the simulation.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping, Sequence

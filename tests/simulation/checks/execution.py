@@ -5,8 +5,6 @@ reports the link to `History`. The heads that members show therefore name the ex
 order. A plain model replays these executions. It uses neither the log nor any code of the product.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -3,8 +3,6 @@
 The ledger depends only on the log. It supplies the expected values for the clients' responses and the members' states.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 
 import msgspec

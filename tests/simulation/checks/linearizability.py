@@ -5,8 +5,6 @@ a write has an unknown outcome and no read returned its value, the value is eras
 interchangeable, which keeps the search small.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable

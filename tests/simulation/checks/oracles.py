@@ -5,8 +5,6 @@ core. Each oracle has a name, which starts its failure message, and a test in te
 Messages identify a log entry as TERM.INDEX.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from tests.simulation.checks import coverage

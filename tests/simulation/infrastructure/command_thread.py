@@ -4,8 +4,6 @@ A round either runs immediately, starts late, or is suspended in the middle of a
 real thread. That thread and the scheduler never run at the same time, so a seed still determines the run.
 """
 
-from __future__ import annotations
-
 import random
 import threading
 from collections.abc import Callable

@@ -4,8 +4,6 @@ A snapshot's file exists in both places, and obeys the simulated disk: unless it
 after a power loss. The files in `state/` are only real, and state_files.py models their durability.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import random
@@ -126,7 +124,7 @@ class Disk(SimulatedFiles):
         (file, path), data = self._opened[handle], b"".join(buffers)
         try:
             self._begin_real("write", path)
-        except (OSError, Crash):
+        except OSError, Crash:
             pages = self.rng.randint(0, math.ceil(len(data) / PAGE_BYTES))  # The kernel copies whole pages.
             file.write(data[: pages * PAGE_BYTES], offset)
             raise

@@ -1,7 +1,5 @@
 """Runs one call of etcd's API on a simulated member. Everything above the gRPC transport is production code."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

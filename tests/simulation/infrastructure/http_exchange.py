@@ -4,8 +4,6 @@ This module replaces uvicorn and `oarlock.api.transport.http1.connection`. The r
 application. Virtual time passes whenever the application yields to the event loop, so other events can interleave.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator
@@ -140,9 +138,7 @@ class Exchange:
 
 
 @coroutine
-def _with_slow_yields(
-    work: Coroutine[Any, Any, None], turn: Callable[[], asyncio.Future[None]]
-) -> Generator[Any, Any, None]:
+def _with_slow_yields(work: Coroutine[Any, Any, None], turn: Callable[[], asyncio.Future[None]]) -> Generator[Any, Any]:
     """Awaits `work`, and lets virtual time pass whenever it yields with `asyncio.sleep(0)`."""
     step: Callable[[Any], Any] = work.send
     given: Any = None

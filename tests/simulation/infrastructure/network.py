@@ -5,8 +5,6 @@ messages can be lost, duplicated or reordered, which the core must tolerate. For
 rely on the guarantees of the stream.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping

@@ -4,8 +4,6 @@ The simulated parts are injected through the member's `Host`. Sizes and retentio
 runs include snapshots and compactions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import itertools

@@ -1,7 +1,5 @@
 """Replaces the query threads with a deterministic stand-in, in which some batches are slow."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 

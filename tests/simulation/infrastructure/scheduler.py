@@ -9,8 +9,6 @@ they were scheduled, and all randomness derives from the seed. A seed therefore 
     world.run(events=20_000)
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import inspect

@@ -10,8 +10,6 @@ finds the written pages by comparison. It does so only after a fault, so a succe
 * A failed sync marks the written pages as clean, so a later sync does not write them (Rebello et al., ATC 2020).
 """
 
-from __future__ import annotations
-
 import random
 import shutil
 import tempfile

@@ -3,8 +3,6 @@
 Each run has a thread, which works only while the test waits for it, so the test chooses the order of all requests.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Defines a deliberately nondeterministic state machine, in which every execution extends a chain of random links."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any

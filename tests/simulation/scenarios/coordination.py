@@ -7,8 +7,6 @@ These runs have four more oracles:
 * [watch]: a watcher receives every revision completely, in order and once, even if it switches members.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 The original suffers the usual faults and is checked by the usual oracles. The copies share its network and its token.
 """
 
-from __future__ import annotations
-
 import copy
 import shutil
 from collections.abc import Collection

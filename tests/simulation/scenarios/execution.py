@@ -1,7 +1,5 @@
 """Runs the state machine of chain.py under all faults, with clients that retry, wait, and lose their tokens."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack

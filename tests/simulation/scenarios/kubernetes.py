@@ -10,8 +10,6 @@ The oracles compare every response with the ledger:
 * [etcd watch]: a watch delivers every change once and in order, and its progress skips no change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Any

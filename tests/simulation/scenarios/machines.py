@@ -7,8 +7,6 @@ Every member starts with the cluster version of the previous release. In half of
 brings the latest cluster version.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection
 from dataclasses import dataclass, field
@@ -127,7 +125,7 @@ class SavingsLedger:
             if not self.version:
                 raise ZeroDivisionError
             left = move(trial, source, target, amount)
-        except (Rejected, ZeroDivisionError):
+        except Rejected, ZeroDivisionError:
             self.occurrences.setdefault(mark, []).append((index, -1))
             return
         if self.version >= 2:

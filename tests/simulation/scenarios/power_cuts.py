@@ -5,8 +5,6 @@ interruption, every member must have every acknowledged write in a state file th
 may report damage, because a repair would otherwise hide the loss.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

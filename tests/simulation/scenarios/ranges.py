@@ -8,8 +8,6 @@ Two more oracles compare with the ledger:
 * [range read]: a pinned read in the middle of a transaction sees exactly the transaction's earlier changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from pathlib import Path

@@ -7,8 +7,6 @@ The administrators give truthful input. They list the addresses of all members. 
 has it, and its host responds or has an empty disk. They start over only if no other cluster is left.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Collection

@@ -5,8 +5,6 @@ request must have received a response. All rounds of a sweep use the same cluste
 earlier round has left behind.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import re

@@ -1,7 +1,5 @@
 """Makes `os.pread` fail as it does on a bad sector, or on a volume that has failed. Memory maps keep working."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

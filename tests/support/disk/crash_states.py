@@ -7,24 +7,22 @@
 * A power loss is skipped if it repeats the files and the durability guarantee of an earlier result.
 """
 
-from __future__ import annotations
-
 import copy
 import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Generic, TypeAlias, TypeVar
+from typing import TypeVar
 
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, _Directory, _Node, crash_at, healthy
 
-Fingerprint: TypeAlias = "tuple[tuple[str, Fingerprint | bytes], ...]"
+type Fingerprint = "tuple[tuple[str, Fingerprint | bytes], ...]"
 Promised = TypeVar("Promised")
 
 TEARS = (0.0, 0.4, 1.0)  # the fractions of an interrupted write that reach the file
 
 
 @dataclass(frozen=True)
-class CrashState(Generic[Promised]):
+class CrashState[Promised]:
     """A disk after a crash. `promised` describes the data that had been reported as durable by then."""
 
     disk: SimulatedFiles
@@ -103,7 +101,7 @@ def survivors(disk: SimulatedFiles, most: int, seed: int) -> Iterator[SimulatedF
         yield lost([], lambda chance=chance: rng.random() < chance)[0]  # type: ignore[misc]
 
 
-def every_crash(
+def every_crash[Promised](
     begin: Callable[[], SimulatedFiles],
     run: Callable[[SimulatedFiles, Callable[[Promised], None]], None],
     nothing: Promised,

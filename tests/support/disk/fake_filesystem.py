@@ -11,8 +11,6 @@ rename is a single atomic change. All randomness comes from the generator that i
     disk.capacity_bytes = 4096   # Writes beyond this capacity fail with ENOSPC.
 """
 
-from __future__ import annotations
-
 import copy
 import errno
 import random
@@ -166,7 +164,7 @@ class SimulatedFiles:
         try:
             self._begin("write", path)
             self._need(max(0, offset + len(data) - len(file.live)))
-        except (OSError, Crash):
+        except OSError, Crash:
             part = self.rng.randrange(len(data) + 1)  # a write that fails, or is cut off, may have happened in part
             growth = max(0, offset + part - len(file.live))
             if self.capacity_bytes is None or self.used_bytes() + growth <= self.capacity_bytes:

@@ -1,7 +1,5 @@
 """Locates the pages of a state file, and damages their structure. See MDB_page, MDB_node and MDB_meta in mdb.c."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections import defaultdict

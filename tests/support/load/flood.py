@@ -3,8 +3,6 @@
 The writes are numbered, so that a test can distinguish the acknowledged writes from those that were only sent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time
@@ -31,7 +29,7 @@ class Writer:
             try:
                 while time.monotonic() < end and await self._write(reader, writer) in (200, 201):
                     self.acknowledged = self.sent
-            except (asyncio.IncompleteReadError, ConnectionError):
+            except asyncio.IncompleteReadError, ConnectionError:
                 self.codes[0] += 1
             finally:
                 writer.close()

@@ -12,8 +12,6 @@ never retries a write. If a response is lost, the client reads the key to learn 
     verdict.check()
 """
 
-from __future__ import annotations
-
 import asyncio
 import bisect
 import contextlib
@@ -284,7 +282,7 @@ def code_of(response: Response) -> str:
     """Returns the HTTP status and the error code, for diagnostics."""
     try:
         return f"{response.status_code} {response.json()['code']}"
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return f"{response.status_code} {response.text[:80]!r}"
 
 
@@ -297,6 +295,6 @@ def classify_response(response: Response) -> tuple[Outcome, int, int]:
         if body["outcome"] == "not_applied":
             refused = Outcome.PRECONDITION if response.status_code == 412 else Outcome.REFUSED
             return refused, 0, 0
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         pass
     return Outcome.UNKNOWN, 0, 0

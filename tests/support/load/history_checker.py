@@ -12,8 +12,6 @@ A violation of the kind `doubled` is a write that was applied twice, and `foreig
 requests explains.
 """
 
-from __future__ import annotations
-
 import bisect
 import itertools
 from collections import Counter, defaultdict

@@ -3,8 +3,6 @@
 It sends one request at a time, and reuses the connection while the address stays the same.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import ssl

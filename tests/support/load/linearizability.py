@@ -13,14 +13,12 @@ history_checker.py relies on revisions for the order of operations, this search 
   exhausts any budget.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Sequence
 from enum import Enum, StrEnum
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from tests.support.load.history_checker import Outcome, Read, Seen, Write
 
@@ -46,7 +44,7 @@ What = TypeVar("What", bound=Hashable)
 State = TypeVar("State", bound=Hashable)
 
 
-class Operation(NamedTuple, Generic[What]):
+class Operation[What: Hashable](NamedTuple):
     begin: float
     end: float  # math.inf if the response was lost
     what: What  # the request and its response, which are passed to `step`
@@ -56,7 +54,7 @@ def _never() -> bool:
     return False
 
 
-def linearizable(
+def linearizable[What: Hashable, State: Hashable](
     operations: Sequence[Operation[What]],
     step: Callable[[State, What], State | Verdict],
     initial: State,
@@ -108,7 +106,7 @@ def linearizable(
     return Decision.YES
 
 
-def _equal_predecessors(operations: Sequence[Operation[What]]) -> list[int]:
+def _equal_predecessors[What: Hashable](operations: Sequence[Operation[What]]) -> list[int]:
     """Returns, for each operation, the bit of the equal operation that must be linearized before it, or 0.
 
     Equal requests with lost responses are interchangeable, because the earliest can take effect whenever a later one

@@ -4,8 +4,6 @@ Unlike the clients of generator.py, these merge and retry their calls. Some call
 number, so a write that is applied twice, or after its outcome `not_applied`, makes the history invalid.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

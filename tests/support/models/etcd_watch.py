@@ -1,7 +1,5 @@
 """A model of the store's history, and a checker for the responses of one stream of etcd's Watch service."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from dataclasses import dataclass, field
 

@@ -3,8 +3,6 @@
 Rule of this module: it knows the commands and the words of the interface, and nothing of how the store keeps them.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from oarlock.kv import MAX_KEY_BYTES, KeyValue

@@ -1,7 +1,5 @@
 """Fills a key-value store with a seeded random history, and describes everything that clients can read from a store."""
 
-from __future__ import annotations
-
 import random
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Generates random commands of cluster version 4, for the model test and for the simulation."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """What a log must hold, written down a second time and as plainly as can be; and short names for its values."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A pytest plugin that provides the manual of the previous release, whose examples must work with the current code."""
 
-from __future__ import annotations
-
 import runpy
 
 import pytest

@@ -4,8 +4,6 @@ A YAML document without a `kind` is a part of a RaftCluster, unless one of the t
 example therefore fails the validation instead of being ignored.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

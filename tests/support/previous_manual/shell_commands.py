@@ -3,8 +3,6 @@
 Variables are not expanded. The command in `$(...)` counts as a command of its own, and its output is taken to be `1`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

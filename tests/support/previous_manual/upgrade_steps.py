@@ -12,8 +12,6 @@ If a deliberate change breaks an example, describe the step in CHANGELOG.md, and
 To withdraw a name, replace it with its successor or with nothing. Empty the table when `releases.NEWEST` changes.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

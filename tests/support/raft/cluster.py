@@ -4,8 +4,6 @@ Nothing moves by itself. A message is delivered, a frame persisted, an entry app
 says so, and after each input every invariant is checked: of the core, of the step, and of the cluster so far.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 from collections import Counter, deque

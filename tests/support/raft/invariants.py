@@ -8,8 +8,6 @@ no place on the hot path. Each check raises InvariantViolated with what it found
     Witness         the cluster, over its whole history (paper, figure 3)
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from oarlock.raft import quorum

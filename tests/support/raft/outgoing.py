@@ -4,8 +4,6 @@ A premature or misdirected message does harm only if a crash or a partition foll
 report the message itself, by raising InvariantViolated.
 """
 
-from __future__ import annotations
-
 from oarlock.raft.core import Core
 from oarlock.raft.errors import InvariantViolated
 from oarlock.raft.messages import (

@@ -1,7 +1,5 @@
 """Majorities by the book, and not by the core's own arithmetic, which is under test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import combinations, product
 from typing import NamedTuple

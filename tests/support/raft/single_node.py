@@ -1,7 +1,5 @@
 """One core, and the test in the place of everyone else: it says what peers send, and sees all that comes out."""
 
-from __future__ import annotations
-
 import random
 from typing import TypeVar
 
@@ -200,5 +198,5 @@ class Solo:
         return next(iter(only(self.step(PreVote, sender, term, index, last_term), PreVoteReply)), None)
 
 
-def only(messages: list[Message], kind: type[M]) -> list[M]:
+def only[M: Message](messages: list[Message], kind: type[M]) -> list[M]:
     return [message for message in messages if isinstance(message, kind)]

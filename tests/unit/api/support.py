@@ -1,7 +1,5 @@
 """Request helpers and a sample state machine for the tests of the HTTP APIs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import httpx

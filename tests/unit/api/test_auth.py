@@ -1,7 +1,5 @@
 """Access rights at the client port: each route asks for a token, and for the right that it takes."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import AsyncIterator

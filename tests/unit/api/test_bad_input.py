@@ -1,7 +1,5 @@
 """Bad input on every port (issue: a clear error, a counter, nothing lost), in tables, against a real member."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from collections.abc import AsyncIterator

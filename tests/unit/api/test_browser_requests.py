@@ -1,7 +1,5 @@
 """Tests that no route serves a request that a page of another site may have sent."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`oarlock_client_errors_total` counts each request once if it failed through no fault of the client."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

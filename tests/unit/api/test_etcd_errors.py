@@ -1,7 +1,5 @@
 """Tests that no error makes etcd's Go client repeat a write that may have been applied."""
 
-from __future__ import annotations
-
 import pytest
 
 from oarlock.api.etcd.errors import OUTCOME_TRAILER, to_status, to_stream_status

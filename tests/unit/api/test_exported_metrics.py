@@ -1,7 +1,5 @@
 """The metrics reference lists exactly the metrics that a member, the operator and the archiver export."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import sys

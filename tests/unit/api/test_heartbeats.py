@@ -1,7 +1,5 @@
 """What a member does for clients behind proxies: heartbeats, resumable lock waits, names in base64, and headers."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 

@@ -1,7 +1,5 @@
 """A member starts without the framework, which is loaded for the first request that needs it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`/openapi.json` describes what is served: the plain routes too, with the parameters that they know."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Probes and metrics: what a kubelet and a Prometheus see."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections import Counter

@@ -1,7 +1,5 @@
 """Rule 8 (outcomes): errors that follow a write, incomplete requests, and headers that would corrupt a value."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

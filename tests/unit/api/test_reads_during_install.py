@@ -1,7 +1,5 @@
 """Reads during which another state takes the place of the member's, as when a snapshot is installed (rule 18)."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

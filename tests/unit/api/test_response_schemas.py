@@ -4,8 +4,6 @@ Each test must receive every described combination of operation, success status 
 fails here until a request for it is added.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """The stand-in's thread closes only the right connections, and uses no descriptor that the event loop has closed."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

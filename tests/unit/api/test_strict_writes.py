@@ -3,8 +3,6 @@
 The routes come from the applications' own tables, so a new route is covered without a change to this file.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import AsyncIterator, Iterator, Mapping

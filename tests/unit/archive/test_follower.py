@@ -1,7 +1,5 @@
 """Drives an archiver's follower with members whose logs the test controls. Rule 54 (archives)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import msgspec

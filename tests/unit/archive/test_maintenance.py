@@ -1,7 +1,5 @@
 """Drives an archiver's maintenance with a real directory, and with backups that have no state. Rule 54 (archives)."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from types import SimpleNamespace

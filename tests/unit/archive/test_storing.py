@@ -1,7 +1,5 @@
 """An object counts as stored only if all of it is in the store. Rule 54 (archives)."""
 
-from __future__ import annotations
-
 import errno
 import io
 import random

@@ -1,7 +1,5 @@
 """Tests that the child processes run wherever their parent runs, and that they do not outlive it."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """No client keeps a finished request or its response in memory, even if the garbage collector never runs."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import re

@@ -1,7 +1,5 @@
 """The manual lists exactly the events that members and the operator log."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

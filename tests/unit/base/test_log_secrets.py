@@ -1,7 +1,5 @@
 """No secret stands in a log, nor in what objects say of themselves; no value of a log line looks like another line."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from dataclasses import replace

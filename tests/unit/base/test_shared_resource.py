@@ -1,7 +1,5 @@
 """A descriptor stays open while a thread uses it, and is closed afterward."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Output on real pipes whose reader is slow, stuck or gone. A write that waits shows as a test that does not end."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """`oarlock.base.system` falls back when a call is missing or unsupported, and never when the disk fails."""
 
-from __future__ import annotations
-
 import ast
 import ctypes
 import errno

@@ -1,7 +1,5 @@
 """Mock members and output parsers for the unit tests of the `oarlock` command."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

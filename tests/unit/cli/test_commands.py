@@ -1,7 +1,5 @@
 """The tree of commands: every one explains itself, and refuses what makes no sense before it asks anybody."""
 
-from __future__ import annotations
-
 import configparser
 import json
 import re

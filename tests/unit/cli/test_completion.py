@@ -1,7 +1,5 @@
 """Completion and the list of commands import at most one command."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 The tests walk over the real command trees. A command only records its parsed parameters, so nothing is sent.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

@@ -1,7 +1,5 @@
 """Which member a command asks, how long it waits for it, and which responses it believes."""
 
-from __future__ import annotations
-
 import httpx
 import pytest
 from tests.unit.cli.support import URLS, Members, done, mocked, problem, status_response

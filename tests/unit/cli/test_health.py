@@ -1,7 +1,5 @@
 """Tests the exit code of `oarlock health` against mock members."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Callable

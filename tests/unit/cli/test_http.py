@@ -1,7 +1,5 @@
 """How the commands speak to members: what is repeated, what never is, and what an error says."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from pathlib import Path

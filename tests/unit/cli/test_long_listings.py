@@ -1,7 +1,5 @@
 """`oarlock list` reads any number of keys in constant memory."""
 
-from __future__ import annotations
-
 import errno
 import io
 import json

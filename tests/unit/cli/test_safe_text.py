@@ -1,7 +1,5 @@
 """Output formats keep user data intact, and messages lose their secrets."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

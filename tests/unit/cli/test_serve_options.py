@@ -1,7 +1,5 @@
 """The options of `oarlock serve` reach their fields, in the units of those fields."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import patch

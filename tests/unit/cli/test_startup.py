@@ -1,7 +1,5 @@
 """The command starts without needless imports, and Ctrl-C during the start is quiet."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import subprocess

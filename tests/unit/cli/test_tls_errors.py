@@ -1,7 +1,5 @@
 """A command that cannot complete a TLS handshake names the real cause."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import socket

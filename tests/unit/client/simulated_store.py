@@ -3,8 +3,6 @@
 Every put and increment adds 1 to its key, so a key's value shows how often its writes were applied.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """Drives the client's retry logic with injected time and responses."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import secrets

@@ -1,7 +1,5 @@
 """Tests the queue for the calls that `AsyncClient` cannot merge, against a simulated member on a virtual clock."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

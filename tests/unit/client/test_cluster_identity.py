@@ -1,7 +1,5 @@
 """A client stays in its cluster, and follows a restore. Time and the members' responses are injected."""
 
-from __future__ import annotations
-
 import itertools
 from contextlib import nullcontext
 

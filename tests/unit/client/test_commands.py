@@ -1,7 +1,5 @@
 """Tests the client's commands and waits in virtual time, against safety rule 8 (write outcomes)."""
 
-from __future__ import annotations
-
 import math
 import subprocess
 import sys

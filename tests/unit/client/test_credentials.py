@@ -3,8 +3,6 @@
 The servers here only record what they receive. tests/integration/client/test_rotation.py uses real members.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,7 +1,5 @@
 """Tests how the client follows a live query across connections."""
 
-from __future__ import annotations
-
 import httpx
 import pytest
 from tests.unit.client.support import World

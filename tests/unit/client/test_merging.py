@@ -1,7 +1,5 @@
 """Tests when `AsyncClient` merges calls, against a simulated store on a virtual clock."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -1,7 +1,5 @@
 """The two clients share their logic through generators. This keeps their thin wrappers alike as well."""
 
-from __future__ import annotations
-
 import inspect
 
 import pytest

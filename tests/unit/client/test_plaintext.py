@@ -1,7 +1,5 @@
 """A token is not sent to a port that requires TLS, even if its URL says `http://`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Tests that the client does not repeat an expensive request while the member may be working on it."""
 
-from __future__ import annotations
-
 import httpx
 import pytest
 

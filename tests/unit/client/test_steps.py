@@ -1,7 +1,5 @@
 """The client's decisions, with injected time: timeouts, outcomes, how leases are counted, and how streams are read."""
 
-from __future__ import annotations
-
 import json
 import random
 import tracemalloc

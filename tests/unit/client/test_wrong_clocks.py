@@ -1,7 +1,5 @@
 """The client's writes succeed once although clocks are wrong. Rule 30 (idempotency records)."""
 
-from __future__ import annotations
-
 import math
 import time
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """The table of error codes and the sources agree, so the generated reference is complete."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the order of releases, and the rule for rolling upgrades."""
 
-from __future__ import annotations
-
 import pytest
 
 from oarlock.cluster.releases import PREVIOUS_RELEASE, is_before_previous_release, parse_release

@@ -1,7 +1,5 @@
 """Scopes, the origin of a data directory, and the records of duplicates (rules 38 and 39)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A leader that stops or is removed chooses the voter that can take over soonest."""
 
-from __future__ import annotations
-
 import pytest
 
 from oarlock.cluster.transfer_target import choose_transfer_target

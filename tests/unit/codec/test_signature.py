@@ -93,7 +93,7 @@ def test_unsupported_functions_are_rejected() -> None:
 
 
 def test_client_tolerates_annotations_that_it_cannot_resolve() -> None:
-    def function(self, value: "Local", day: "dt.date") -> "Local": ...  # noqa: F821
+    def function(self, value: Local, day: dt.date) -> Local: ...  # noqa: F821
 
     signature = Signature("f", function, {})
     body = signature.to_json(signature.bind((Deposit(1), dt.date.min), {}))
@@ -217,12 +217,12 @@ def test_json_names_an_alternative_only_if_its_fields_are_ambiguous() -> None:
 
 @dataclass
 class Left:
-    next: "Left | Right | None"
+    next: Left | Right | None
 
 
 @dataclass
 class Right:
-    next: "Left | Right | None"
+    next: Left | Right | None
 
 
 def test_invalid_request_for_a_recursive_union_is_not_tried_in_every_combination() -> None:

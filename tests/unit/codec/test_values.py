@@ -12,14 +12,13 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Sequence
 from dataclasses import InitVar, dataclass, field
 from decimal import Decimal
-from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, Optional, TypedDict, TypeVar, Union
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import attrs
 import msgspec
 import pytest
-from typing_extensions import TypeAliasType
 
 from oarlock.codec import Codec
 from oarlock.codec.legacy.encoding import pack
@@ -49,18 +48,18 @@ class UrgentJob(Job):
 
 
 @dataclass
-class Box(Generic[T]):
+class Box[T]:
     item: T
 
 
 @dataclass
 class Boxes(Box[list[T]]):
-    more: Optional["Boxes[T]"] = None
+    more: Boxes[T] | None = None
 
 
 class Options(TypedDict):
     z: int
-    a: "NotRequired[str]"
+    a: NotRequired[str]
 
 
 class Point(NamedTuple):
@@ -76,7 +75,7 @@ class Level(enum.IntEnum):
     LOW = 1
 
 
-Tree = TypeAliasType("Tree", Union[int, list["Tree"], dict[str, "Tree"]])  # noqa: UP007
+type Tree = int | list[Tree] | dict[str, Tree]
 
 EXACT = [
     (int, -(10**30)),

@@ -1,7 +1,5 @@
 """Tests `oarlock.testing.isolated` with an application that is created once, as an imported module would be."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import socket

@@ -1,7 +1,5 @@
 """Tests the token that the embedded members of one user share if they are given none."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Tests what an embedded member reports about its peers and its readiness while the membership changes."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests the retry decisions of an embedded member against safety rule 8 (write outcomes)."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

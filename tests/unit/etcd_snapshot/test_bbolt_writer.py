@@ -1,7 +1,5 @@
 """Checks the structure of the trees that the bbolt writer builds."""
 
-from __future__ import annotations
-
 import random
 import tracemalloc
 from collections.abc import Iterator

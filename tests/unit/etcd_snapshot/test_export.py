@@ -1,7 +1,5 @@
 """Checks how the export treats the parts of a store that etcd cannot represent in the same way."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

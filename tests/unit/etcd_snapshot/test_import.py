@@ -1,7 +1,5 @@
 """Tests the conversion of an etcd snapshot into a backup. tests/etcd/imports repeats the basics with a real etcd."""
 
-from __future__ import annotations
-
 import contextlib
 import struct
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests the import of etcd's users and roles, and its limits."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

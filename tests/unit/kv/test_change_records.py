@@ -1,7 +1,5 @@
 """Rules 22 (store layout) and 34 (mixed versions): each version of a key is stored with its own time and caller."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

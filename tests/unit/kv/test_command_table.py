@@ -1,7 +1,5 @@
 """Checks the table of store commands. A command without a handler would stop every member that applies it."""
 
-from __future__ import annotations
-
 from typing import get_args, get_type_hints
 
 import pytest

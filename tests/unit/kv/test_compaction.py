@@ -1,7 +1,5 @@
 """The floor moves in apply; what lies below it is swept apart from it (rule 24)."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

@@ -1,7 +1,5 @@
 """How keys and revisions lie in the trees."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """Rule 24 (applying in slices): the cost of heavy transactions, counted in operations, and their results."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The limits of applying depend only on the cluster version (safety rule 34, mixed versions)."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The commands of cluster version 4: their activation, their encoding, their limits and the order of their checks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

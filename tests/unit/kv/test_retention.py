@@ -1,7 +1,5 @@
 """The leader keeps history beyond five minutes, within a limit in revisions and a limit in bytes (safety rule 24)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A backup file that an earlier release saved."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 OLD = Path(__file__).parent / "data" / "backup-bc21fff.mdb.gz"

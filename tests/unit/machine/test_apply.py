@@ -1,7 +1,5 @@
 """Entries become state: whole, once, in slices, the same however they are grouped."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

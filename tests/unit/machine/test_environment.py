@@ -1,7 +1,5 @@
 """One file is the state: opening, copying, closing, and a disk that is full."""
 
-from __future__ import annotations
-
 import errno
 import shutil
 import threading

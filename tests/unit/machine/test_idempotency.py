@@ -1,7 +1,5 @@
 """Idempotency (rule 30): a command with a key is applied once, for five minutes of cluster time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Rule 30: an idempotency record belongs to its caller, and a retry finds it whatever has changed in between."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.state_machine_driver import Driver, apply
 

@@ -1,7 +1,5 @@
 """Rule 50 (record checks): the format of checked records, their pages, and the checks of older records."""
 
-from __future__ import annotations
-
 import gc
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A backup becomes the first state of a new cluster: all of it, or one prefix, or nothing (rule 35)."""
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Callable, Iterator
 from pathlib import Path

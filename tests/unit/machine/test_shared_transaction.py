@@ -1,7 +1,5 @@
 """Rule 49 (shared transactions), with a real LMDB file and a real applier."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

@@ -1,7 +1,5 @@
 """Tests how a member learns the release of a peer whose handshake does not name it (rule 34, mixed versions)."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

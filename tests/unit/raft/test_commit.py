@@ -1,7 +1,5 @@
 """Commit and durability; rules 7 and 28."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

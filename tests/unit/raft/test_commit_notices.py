@@ -1,7 +1,5 @@
 """A watched follower learns of a commit at once, but commits only what matches (safety rule 62, commit notices)."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.raft.cluster import node_id, short
 from tests.support.raft.single_node import Solo, only

@@ -1,7 +1,5 @@
 """Elections and terms (paper 5.1, 5.2, 5.4.1; thesis 3.10, 4.2.3, 9.6); rule 10."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

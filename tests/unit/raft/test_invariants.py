@@ -1,7 +1,5 @@
 """Every invariant can fail: each test plants one wrong, and its check must fire."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.raft.cluster import CoreCluster, configuration, node_id
 from tests.support.raft.invariants import Witness, check_basic, check_delta, summarize_core

@@ -1,7 +1,5 @@
 """Membership (thesis 4); rules 10, 12, 13, 14 and 15."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 from tests.support.raft.cluster import CoreCluster, configuration, describe_configuration, member, members, node_id

@@ -1,7 +1,5 @@
 """Each check of outgoing messages reports a violation."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.raft.cluster import CoreCluster, node_id
 from tests.support.raft.single_node import command

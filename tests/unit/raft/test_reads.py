@@ -1,7 +1,5 @@
 """Linearizable reads (thesis 6.4); rules 9 and 14."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.raft.cluster import CoreCluster, node_id
 from tests.support.raft.single_node import Solo, only

@@ -1,7 +1,5 @@
 """Replication and the log (paper 5.3, thesis 10.2)."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Snapshots (paper section 7); rule 19's part of the core."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from tests.support.raft.cluster import CoreCluster, configuration, describe_configuration, node_id

@@ -1,7 +1,5 @@
 """How the core uses the part of its log that is only on disk (rule 48, log tail)."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.raft.cluster import CoreCluster, node_id
 

@@ -1,7 +1,5 @@
 """Transfer of leadership (thesis 3.10)."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.raft.cluster import CoreCluster, configuration, node_id
 from tests.support.raft.single_node import Solo, only

@@ -1,7 +1,5 @@
 """Log entries, sample states and file damage for the unit tests of the runtime."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """Only an event loop that waits for its disk counts as blocked (safety rule 58, impaired members)."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from types import SimpleNamespace

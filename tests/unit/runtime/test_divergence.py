@@ -1,7 +1,5 @@
 """Rule 26: states are compared at equal indices; who is judged, by whom, and who never is."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.raft.cluster import node_id
 from tests.support.replica_cluster import ReplicaCluster

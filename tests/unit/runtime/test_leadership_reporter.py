@@ -1,7 +1,5 @@
 """Tests the cause that each member of a cluster of cores reports for a lost leader."""
 
-from __future__ import annotations
-
 import pytest
 from structlog.testing import capture_logs
 from tests.support.raft.cluster import CoreCluster, node_id, short

@@ -1,7 +1,5 @@
 """Which entries LogTail keeps for peers, and which it withholds (rule 48, log tail)."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator
 from dataclasses import replace

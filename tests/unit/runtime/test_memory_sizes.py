@@ -1,7 +1,5 @@
 """A member's buffers follow its memory limit, and a limit that is too small is reported."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that calls wait for a cluster version that is about to become active (rule 34, mixed versions)."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

@@ -1,7 +1,5 @@
 """Writers and a recording watch client for the unit tests of the store service."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

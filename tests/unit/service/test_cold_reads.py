@@ -1,7 +1,5 @@
 """Page faults block the event loop only briefly, and change no result (safety rule 25, short read transactions)."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sys

@@ -1,7 +1,5 @@
 """One timer for all waiting requests."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the measurement of the shared limits on a real member, whose clocks the tests can advance."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

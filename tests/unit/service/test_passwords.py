@@ -1,7 +1,5 @@
 """Tests session tokens, and the limits on hashing passwords (safety rule 36, replicated permissions)."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

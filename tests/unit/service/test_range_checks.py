@@ -1,7 +1,5 @@
 """Tests the checks of range transactions that need no store, and waiting for a revision."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from types import SimpleNamespace

@@ -7,8 +7,6 @@ a request with an idempotency key, the commands with their keys and fingerprints
 The recording is the output of this module, run as a program with the sources of 1fb3915a. It must never change.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 import textwrap

@@ -1,7 +1,5 @@
 """The service is usable without HTTP: typed results, typed errors, and its own permission checks."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.in_process_member import running_member
 from tests.unit.service.support import put, settled, stays_connected

@@ -1,7 +1,5 @@
 """A count of all keys comes from the store's metadata if that is exact, and from a scan otherwise."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 from tests.support import etcd_kv

@@ -1,7 +1,5 @@
 """Creates data directories and snapshots for the unit tests of the storage."""
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 from collections.abc import Callable

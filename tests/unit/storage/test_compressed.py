@@ -1,7 +1,5 @@
 """Rule 19: a snapshot that is compressed is as good as before, whatever happens on the way."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests a log whose files somebody deletes while it is open (rule 51, damage never spreads)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The data directory: identity, lock, quarantine, and what a restart may trust."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

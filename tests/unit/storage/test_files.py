@@ -1,7 +1,5 @@
 """The real file system's edges, and that the simulated one forgets what it should and nothing else."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import mmap

@@ -1,7 +1,5 @@
 """The bytes of a frame, and the outline of a log."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

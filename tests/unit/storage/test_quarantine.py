@@ -1,7 +1,5 @@
 """What a reset has set aside, and which of it may be deleted without a person."""
 
-from __future__ import annotations
-
 import random
 
 import msgspec

@@ -1,7 +1,5 @@
 """The file that holds the alarm of a repair. See safety rule 51 (damage never spreads)."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Reads the entries that are left in a damaged log."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

@@ -1,7 +1,5 @@
 """The snapshot store."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 from pathlib import Path

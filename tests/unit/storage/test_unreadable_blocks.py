@@ -1,7 +1,5 @@
 """An unreadable block is damage, but a failed volume is not. See safety rule 5 (disk failures and full disks)."""
 
-from __future__ import annotations
-
 import itertools
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The write-ahead log: each rule of its part, one schedule each."""
 
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import Sequence

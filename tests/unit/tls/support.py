@@ -1,7 +1,5 @@
 """A TLS echo server for the tests of certificates."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Tests the checks of a client CA, and the name that a verified certificate provides."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import pathlib

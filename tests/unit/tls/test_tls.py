@@ -1,7 +1,5 @@
 """Certificates as people have them: what cannot be used is named, with the file and the reason."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import shutil

@@ -1,7 +1,5 @@
 """Certificate files as users make them: which forms work, which errors name which cause, and what a reload rejects."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import datetime
@@ -86,20 +84,6 @@ def handshake(client: ssl.SSLContext, server: ssl.SSLContext) -> ssl.SSLObject:
 # -- a plain CA
 
 
-@pytest.fixture
-def strict_by_default(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Gives every Python the default of 3.13, so that the test also means something on 3.11 and 3.12."""
-    create = ssl.create_default_context
-
-    def strict(*arguments: object, **named: object) -> ssl.SSLContext:
-        context = create(*arguments, **named)
-        context.verify_flags |= ssl.VERIFY_X509_STRICT
-        return context
-
-    monkeypatch.setattr(ssl, "create_default_context", strict)
-
-
-@pytest.mark.usefixtures("strict_by_default")
 def test_every_context_accepts_a_plain_openssl_ca(first: TlsFiles, monkeypatch: pytest.MonkeyPatch) -> None:
     member = read_credentials(first)
     assert handshake(member.peer_client, member.peer_port).getpeercert()

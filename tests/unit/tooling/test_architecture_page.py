@@ -1,7 +1,5 @@
 """docs/development/architecture.md names only files, classes and methods that exist."""
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

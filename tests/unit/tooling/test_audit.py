@@ -1,7 +1,5 @@
 """The reader of the audit log: what it must find, and what it must not take for a use."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

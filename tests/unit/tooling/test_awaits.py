@@ -1,7 +1,5 @@
 """Tests the harness that interrupts a procedure at each await."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The benchmarks detect failed requests, wrong results and broken guarantees."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

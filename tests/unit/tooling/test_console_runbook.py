@@ -1,7 +1,5 @@
 """Tests the conversion of the runbook for the web console."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

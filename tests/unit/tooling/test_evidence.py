@@ -1,7 +1,5 @@
 """The page of the long tests shows what ran, and the scenarios cover every mutant and alert."""
 
-from __future__ import annotations
-
 import ast
 import pathlib
 

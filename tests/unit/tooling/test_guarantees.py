@@ -1,7 +1,5 @@
 """The check reports a guarantee that CI does not test, a row without a guarantee, and a missing test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

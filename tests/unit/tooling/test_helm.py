@@ -1,7 +1,5 @@
 """The choice between an installed Helm and a downloaded one."""
 
-from __future__ import annotations
-
 import platform
 import subprocess
 from pathlib import Path

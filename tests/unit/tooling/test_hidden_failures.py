@@ -1,7 +1,5 @@
 """Runs a file of faulty tests with the plugin that reports timeouts and unawaited exceptions."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Every oracle of tests/support/load/history_checker.py fires on a history with its fault, and only then."""
 
-from __future__ import annotations
-
 import httpx
 import pytest
 from tests.support.load.generator import classify_response

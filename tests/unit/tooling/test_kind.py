@@ -1,7 +1,5 @@
 """Checks which commands `make kind` runs. Scripts that record their arguments replace the four programs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

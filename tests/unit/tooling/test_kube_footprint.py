@@ -1,7 +1,5 @@
 """`make kube-clean` removes nothing while something of it is in use, and then nothing but its own."""
 
-from __future__ import annotations
-
 import fcntl
 import pathlib
 

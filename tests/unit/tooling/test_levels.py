@@ -1,7 +1,5 @@
 """Runs pytest with tests/support/levels.py on a small project, to check which tests each level selects."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

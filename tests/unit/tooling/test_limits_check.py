@@ -1,7 +1,5 @@
 """The check reports a row of the limits page without a test, and a test without a row."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 Rules of this module: randomness comes from seeds; the brute force below shares nothing with the search but the types.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import random

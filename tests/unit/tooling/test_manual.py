@@ -1,7 +1,5 @@
 """The manual's index is complete, and every link resolves."""
 
-from __future__ import annotations
-
 import functools
 import os
 import re

@@ -1,7 +1,5 @@
 """The benchmark of partial failures reports outages, and detects a fault that had no effect."""
 
-from __future__ import annotations
-
 import math
 
 import msgspec

@@ -1,7 +1,5 @@
 """Each benchmark has a place for its tables, and the README repeats only current results."""
 
-from __future__ import annotations
-
 import pytest
 from benchmarks.large_store import publishing
 from benchmarks.report import page

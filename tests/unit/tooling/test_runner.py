@@ -1,7 +1,5 @@
 """The runner never calls a run good that was not: every way to miss a tier is a failure, or is said."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import sys

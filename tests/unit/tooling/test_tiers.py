@@ -1,7 +1,5 @@
 """CI and the long tests together run every test, and each tier installs its packages."""
 
-from __future__ import annotations
-
 import json
 
 import pytest
@@ -39,7 +37,7 @@ def test_a_tier_omits_the_quick_tests_only_if_they_run_as_well() -> None:
         return {tier.name for tier in run.choose(names) if "--without-quick" in tier.options}
 
     assert omitting("unit", "operator") == set()
-    assert omitting("quick", "unit", "unit-3.13") == {"unit"}
+    assert omitting("quick", "unit", "property") == {"unit"}
 
 
 def test_the_integration_tier_installs_proxies_and_valgrind(monkeypatch: pytest.MonkeyPatch) -> None:

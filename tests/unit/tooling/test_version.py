@@ -1,7 +1,5 @@
 """The package, the charts, the default images and the manual's examples name the same version."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

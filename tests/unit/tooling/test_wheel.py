@@ -1,7 +1,5 @@
 """What users import is in the wheel, and works without the checkout."""
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import re
@@ -72,12 +70,6 @@ except ImportError as error:
 """
 NEEDS_FULL_PACKAGE = "oarlock.Machine is not part of oarlock-client; install the package oarlock instead"
 TEST_PACKAGES = ("pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist", "hypothesis", "pyyaml", "attrs")
-
-
-@pytest.fixture(autouse=True)
-def without_checkout(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The tier for Python 3.13 has the sources in PYTHONPATH, where they would hide an installed wheel."""
-    monkeypatch.delenv("PYTHONPATH", raising=False)
 
 
 def build_wheel(directory: Path, project: Path = ROOT) -> Path:

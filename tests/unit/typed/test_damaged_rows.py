@@ -1,7 +1,5 @@
 """Rule 50 (record checks): user code cannot hide a damaged row, and no record exceeds a page."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any

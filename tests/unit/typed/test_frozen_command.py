@@ -1,7 +1,5 @@
 """Tests how a member finds and suspends the command that froze its previous process."""
 
-from __future__ import annotations
-
 import faulthandler
 import time
 

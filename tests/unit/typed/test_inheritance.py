@@ -1,7 +1,5 @@
 """Tests that mixins, several bases, overrides and class attributes behave as in any Python class."""
 
-from __future__ import annotations
-
 import warnings
 from typing import ClassVar, Final
 

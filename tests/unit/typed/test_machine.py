@@ -1,12 +1,10 @@
 """A user's machine: what a class may be, and what its commands change."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import functools
 import uuid
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 import pytest
@@ -193,7 +191,7 @@ class Hostile(Exception):
         raise SystemExit
 
 
-class Box(msgspec.Struct, Generic[T]):
+class Box[T](msgspec.Struct):
     items: list[T]
 
 

@@ -1,7 +1,5 @@
 """Tests how a member applies a change that spans several log entries (safety rule 40, execution on the leader)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tests the calls from before cluster version 3, which every member executes exactly as release c3a9aec did."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests timers, periodic commands, waiting commands and live queries on a `LocalMember`."""
 
-from __future__ import annotations
-
 import pytest
 
 from oarlock import Machine, MachineError, NotYet, Rejected, Table, Value, command, query

@@ -1,7 +1,5 @@
 """Checks that the core's configuration and its wire model list the same members, in the same order."""
 
-from __future__ import annotations
-
 import pytest
 
 from oarlock.raft.types import Configuration, Member

@@ -1,7 +1,5 @@
 """Tests how the members' reports of a lost leader are described and combined."""
 
-from __future__ import annotations
-
 import pathlib
 from itertools import permutations
 

@@ -1,7 +1,5 @@
 """The bodies on the wire: strict in what a member takes, lenient in what a caller reads."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

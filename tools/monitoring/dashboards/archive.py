@@ -1,7 +1,5 @@
 """Defines the dashboard row about the archiver. Its panels are empty for a cluster without an archiver."""
 
-from __future__ import annotations
-
 from tools.monitoring.dashboards.kit import Panel, Query, graph
 from tools.monitoring.dashboards.promql import rate
 

@@ -1,7 +1,5 @@
 """Defines the dashboard rows about etcd's API, overload and live queries."""
 
-from __future__ import annotations
-
 from tools.monitoring.dashboards.kit import Panel, Query, graph
 from tools.monitoring.dashboards.promql import gauge, m, quantile, rate, rise
 

@@ -1,7 +1,5 @@
 """Defines the dashboard rows about Raft: the summary, members, elections and replication."""
 
-from __future__ import annotations
-
 from tools.monitoring.dashboards.kit import Panel, Query, graph, number
 from tools.monitoring.dashboards.promql import EVERY, by_peer, by_pod, gauge, m, quantile, rate, rise
 

@@ -5,8 +5,6 @@
 * Panel IDs are assigned sequentially, so the generated file is reproducible.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -124,7 +122,7 @@ def _value_map(words: dict[int, tuple[str, str]]) -> dashboard.ValueMap:
     return dashboard.ValueMap(options=options)
 
 
-def _filled(
+def _filled[P: (stat.Panel, timeseries.Panel, statetimeline.Panel)](
     panel: P, title: str, description: str, unit: str, queries: Sequence[Query], *, size: tuple[int, int], latest: bool
 ) -> P:
     span, height = size

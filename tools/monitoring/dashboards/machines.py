@@ -3,8 +3,6 @@
 A cluster that runs the key-value store does not export these metrics, so the panels in this row are empty for it.
 """
 
-from __future__ import annotations
-
 from tools.monitoring.dashboards.kit import Panel, Query, graph
 from tools.monitoring.dashboards.promql import gauge, m, rate, rise
 

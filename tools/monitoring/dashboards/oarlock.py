@@ -3,8 +3,6 @@
 Every metric must either appear on a panel or be listed in `LEFT_OUT` with a reason.
 """
 
-from __future__ import annotations
-
 import json
 
 from grafana_foundation_sdk.cog.encoder import JSONEncoder

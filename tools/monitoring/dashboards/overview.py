@@ -5,8 +5,6 @@
 * A cluster without any recent sample has no quorum, no leader and no ready member.
 """
 
-from __future__ import annotations
-
 from tools.monitoring.dashboards.kit import Panel, Query, graph, number, timeline
 from tools.monitoring.dashboards.promql import CLUSTER, STEP, aggregate, by_pod, o
 from tools.monitoring.elections import elections

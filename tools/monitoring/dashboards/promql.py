@@ -7,8 +7,6 @@
 * Counters are shown as rates. Counters of rare events are shown as whole numbers, so that a single event is visible.
 """
 
-from __future__ import annotations
-
 MEMBERS = 'namespace="$namespace",pod=~"$pod"'
 CLUSTER = 'namespace="$namespace",pod=~"$cluster-[0-9]+"'
 OPERATOR = 'namespace="$namespace",raft_cluster="$cluster"'

@@ -1,7 +1,5 @@
 """Defines the dashboard rows about disks, snapshots, HTTP, peer connections, processes and the operator."""
 
-from __future__ import annotations
-
 from tools.monitoring.dashboards.kit import Panel, Query, graph
 from tools.monitoring.dashboards.promql import by_pod, gauge, m, o, quantile, rate, rise
 

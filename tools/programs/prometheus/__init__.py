@@ -1,7 +1,5 @@
 """Builds Prometheus 3 for the long tests. CI uses Debian's Prometheus 2, which needs no compilation."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tools.programs import go_build

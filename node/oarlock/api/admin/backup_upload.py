@@ -4,8 +4,6 @@ Only one chunk of the body is in memory at a time. If the sender stalls, it is d
 the sender receives the error even while it is still uploading.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

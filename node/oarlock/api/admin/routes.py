@@ -5,8 +5,6 @@ The polled routes and backup uploads are served without FastAPI (see `peer_port`
 change takes effect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Annotated
 from urllib.parse import quote, urlsplit

@@ -4,8 +4,6 @@ Clients download snapshots on the client port, and the operator downloads backup
 file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -4,8 +4,6 @@ A field of a wire model gets the value of the runtime's attribute with the same 
 the fields that have a different source or form.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import TypeVar
@@ -51,7 +49,7 @@ from oarlock.wire.client_models import ClientStatusResponse, ClusterMember, Clus
 _Model = TypeVar("_Model", bound=BaseModel)
 
 
-def _convert(model: type[_Model], source: object, /, **given: object) -> _Model:
+def _convert[Model: BaseModel](model: type[_Model], source: object, /, **given: object) -> _Model:
     """Takes each field that is not `given` from `source`. A missing attribute is an error, and never gets a default."""
     return model(**{name: getattr(source, name) for name in model.model_fields if name not in given}, **given)
 

@@ -4,11 +4,8 @@ The secret of a token is generated either here or by the caller, and is never st
 returned only once. The member logs every change together with the caller that requested it.
 """
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import AsyncIterator, Callable
-from typing import TypeAlias
 
 from fastapi import FastAPI
 from fastapi.responses import Response, StreamingResponse
@@ -52,7 +49,7 @@ from oarlock.wire.auth_models import (
     TokensResponse,
 )
 
-CommonHeaders: TypeAlias = Callable[[], dict[str, str]]
+type CommonHeaders = Callable[[], dict[str, str]]
 
 _PIECE_BYTES = 32 << 10
 

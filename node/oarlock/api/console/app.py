@@ -7,8 +7,6 @@
 * Redirects are relative, because a proxy may add a path prefix.
 """
 
-from __future__ import annotations
-
 import hashlib
 import pathlib
 from collections.abc import Callable

@@ -4,8 +4,6 @@ The adapter does the work that all procedures share: it parses the request, iden
 can serve etcd's API, and converts exceptions to statuses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import deque

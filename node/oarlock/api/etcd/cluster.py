@@ -4,8 +4,6 @@ Unlike etcd's key-value methods, these methods do not require cluster version 4.
 custom state machine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from functools import partial

@@ -7,8 +7,6 @@
 * The Go client resumes a stream only after `Unavailable`, so every temporary failure of a stream has that code.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from oarlock.api.rpc import Code, RpcError

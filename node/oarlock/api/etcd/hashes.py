@@ -3,8 +3,6 @@
 The hashes are comparable only among Oarlock members.
 """
 
-from __future__ import annotations
-
 from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.request import Procedure, Response, Rpc
 from oarlock.etcd_messages import etcdserverpb as pb

@@ -1,7 +1,5 @@
 """Builds the header of etcd's responses, and derives etcd's numeric IDs from Oarlock's IDs."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from hashlib import blake2b
 from typing import Final

@@ -3,8 +3,6 @@
 All `Watch` streams share one timer. They end when the member sends its clients away, so they never delay a stop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Final

@@ -8,8 +8,6 @@ All other writes run as transactions. If the client asks for the previous versio
 reads them from the history after the write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final

@@ -9,8 +9,6 @@ While a call waits for its client, it holds no working memory and no decoded pag
 are discarded too, so that only the transport's buffer remains (safety rule 53, fair sharing).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Sequence

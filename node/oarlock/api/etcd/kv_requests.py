@@ -3,8 +3,6 @@
 The checks run in the same order as in etcd, so that a request with several faults gets the same error as in etcd.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

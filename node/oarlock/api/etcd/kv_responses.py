@@ -5,13 +5,11 @@ A piece is either encoded bytes or a placeholder. A placeholder stands for keys 
 need not stay in memory. Those keys can be read again when the response is sent.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cache
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import KeyValue
@@ -20,7 +18,7 @@ from oarlock.service.long_operations import STEP_ITEMS, Steps
 from oarlock.service.reads.selections import Selection
 from oarlock.service.txn.results import BranchDone, DeleteDone, PutDone, QueryDone, StepDone
 
-EncodeItems: TypeAlias = Callable[[Sequence[KeyValue]], bytes]
+type EncodeItems = Callable[[Sequence[KeyValue]], bytes]
 
 # These are the tags of the fields: (number << 3) for an integer, and (number << 3) | 2 for a message.
 _HEADER: Final = b"\x0a"  # in every response
@@ -54,7 +52,7 @@ class DeferredItems:
         return self.size_bytes
 
 
-Piece: TypeAlias = bytes | DeferredItems
+type Piece = bytes | DeferredItems
 
 
 @dataclass(slots=True)

@@ -3,8 +3,6 @@
 A request of 16 MiB can hold eight million empty comparisons. Parsing them would take hundreds of MiB, in one step.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from oarlock.api.etcd.errors import own_error

@@ -1,7 +1,5 @@
 """Serves etcd's Lease service."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -3,8 +3,6 @@
 The queues use the same keys as the locks and elections in the `concurrency` package of etcd's Go client.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from math import inf

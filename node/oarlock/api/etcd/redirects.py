@@ -17,8 +17,6 @@ and `LeaseKeepAlive` itself (see `errors.py`), and `RangeStream` waits for a lea
 In this module, `seconds_left` is the time until the call's deadline, which is infinite if the call has no deadline.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

@@ -4,15 +4,13 @@ An `Rpc` ends exactly once. The network protocol's parser and the Raft driver ca
 callbacks must never raise.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from math import inf
 from time import perf_counter
-from typing import Any, Final, Protocol, TypeAlias, cast
+from typing import Any, Final, Protocol, cast
 
 from google.protobuf.message import DecodeError, Message
 
@@ -39,9 +37,9 @@ MAX_QUEUED_REQUESTS: Final = 64  # If a stream has more unread requests than thi
 MAX_OTHER_REQUEST_BYTES: Final = 2 << 20  # --max-request-bytes raises only the limit of writes and transactions.
 MAX_QUEUED_BYTES: Final = 64 << 10
 
-Response: TypeAlias = Message | bytes
+type Response = Message | bytes
 """A response, which may already be serialized."""
-Remainder: TypeAlias = Callable[["Rpc"], Awaitable[Response | None]]
+type Remainder = Callable[["Rpc"], Awaitable[Response | None]]
 """A function that runs in a task and does the remaining work of a call.
 
 An operation from `Procedure.prepare` returns such a function if it cannot produce the response itself.

@@ -1,7 +1,5 @@
 """Lists the procedures of etcd's API. A method that Oarlock does not support gets a procedure that explains why."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final, NoReturn
 

@@ -4,8 +4,6 @@ A child process converts the member's snapshot to etcd's format, only as fast as
 conversion at a time. The call has the same time limit as the download of a backup (safety rule 33, bounded resources).
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import BinaryIO, Final
 

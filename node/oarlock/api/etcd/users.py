@@ -1,7 +1,5 @@
 """Serves etcd's Auth service, which logs clients in, manages users and roles, and turns authentication on or off."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -13,8 +13,6 @@ Details of safety rule 42 (watch progress):
   mistakes a partial revision for a complete one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -5,8 +5,6 @@ A protobuf parser treats concatenated messages as one merged message. Each event
 ID and the encoded events. This lets the responses of different watchers reuse the same encoded event.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

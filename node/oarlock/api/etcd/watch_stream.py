@@ -7,8 +7,6 @@ revision that is too high would make the client miss events. The revision theref
 which knows what has been sent (safety rule 42, watch progress).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterable

@@ -9,8 +9,6 @@
   one response or in fragments (see `watch_responses.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final, Protocol
 

@@ -3,8 +3,6 @@
 These applications return every error as RFC 9457 problem details, and reject input that they do not understand.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
@@ -128,7 +126,7 @@ STRICT_QUERY = Depends(_reject_unknown_parameters)
 """The dependency of a read that rejects unknown query parameters. Routes that write always do."""
 
 
-async def with_timeout(work: Awaitable[T], seconds: float, operation: str, *, changes: bool = True) -> T:
+async def with_timeout[T](work: Awaitable[T], seconds: float, operation: str, *, changes: bool = True) -> T:
     """Awaits `work`, and raises a timeout error if it has not finished after `seconds` plus one second.
 
     `work` is expected to time out after `seconds` on its own. This function is a safeguard in case it does not.
@@ -151,7 +149,7 @@ class _Request(Request):
             return loads(body.decode(json.detect_encoding(body)))
         except DuplicateKey as e:
             raise HTTPException(400, f"invalid request body: {e}") from None
-        except (UnicodeDecodeError, RecursionError):
+        except UnicodeDecodeError, RecursionError:
             detail = "the request body is not valid text, or is nested too deeply; send JSON encoded as UTF-8"
             raise HTTPException(400, detail) from None
 

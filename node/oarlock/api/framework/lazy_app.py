@@ -4,8 +4,6 @@ Importing FastAPI and its models takes about as long as importing the rest of a 
 its cluster quickly, and it does not need FastAPI for that. Startup therefore does not wait for the import.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

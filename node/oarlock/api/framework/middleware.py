@@ -4,8 +4,6 @@
 * Each request is counted under the template of its route, never under the requested path.
 """
 
-from __future__ import annotations
-
 from time import perf_counter
 from typing import NamedTuple
 

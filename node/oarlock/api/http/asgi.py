@@ -3,24 +3,22 @@
 The helpers use no framework, and work directly with the dictionaries and tuples that ASGI requires.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, MutableMapping
 from functools import partial
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 from oarlock.api.http.errors import CONTENT_TYPE, ApiError, Headers, problem_body
 from oarlock.runtime.replica.types import NO_CLIENT
 from oarlock.runtime.sharing.usage import NO_CONNECTION, RequestUsage
 from oarlock.service.long_operations import WaitForDisconnect
 
-Scope: TypeAlias = MutableMapping[str, Any]
-Message: TypeAlias = MutableMapping[str, Any]
-Receive: TypeAlias = Callable[[], Awaitable[Message]]
-Send: TypeAlias = Callable[[Message], Awaitable[None]]
-App: TypeAlias = Callable[[Scope, Receive, Send], Awaitable[None]]
+type Scope = MutableMapping[str, Any]
+type Message = MutableMapping[str, Any]
+type Receive = Callable[[], Awaitable[Message]]
+type Send = Callable[[Message], Awaitable[None]]
+type App = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 CERTIFICATE_NAME = "oarlock.certificate_name"
 """The ASGI scope key for the common name of the client's certificate (see `oarlock.tls.certificate_name`).
@@ -72,7 +70,7 @@ NO_STORE = (b"cache-control", CACHE_CONTROL.encode())
 UNBUFFERED = (b"x-accel-buffering", b"no")  # Makes nginx forward each part of the response immediately.
 JSON = (b"content-type", b"application/json")
 
-WriteResponse: TypeAlias = Callable[[int, bytes, bytes, bool], bool]
+type WriteResponse = Callable[[int, bytes, bytes, bool], bool]
 """A function that writes a response. It takes the status, the encoded headers, the body, and whether to omit the
 body. It returns False if it wrote nothing."""
 

@@ -1,7 +1,5 @@
 """Streams a response through ASGI messages, for a member that is mounted in another program's server."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -8,8 +8,6 @@
 Programs may use any host name, so these checks apply only to requests with headers that a page cannot remove.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Mapping
 from typing import Final

@@ -7,8 +7,6 @@ response comes from the table in `oarlock.cluster.error_codes`.
 * `detail` tells the user what to do. It never repeats the client's input unescaped or at full length.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from http import HTTPStatus

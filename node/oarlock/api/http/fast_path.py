@@ -11,11 +11,9 @@ response as soon as it gets the result. `FastRequest` is called from the HTTP pa
 raise any exception. It responds exactly once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from time import perf_counter
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 from oarlock.api.counters import OTHER
 from oarlock.api.http.asgi import NO_STORE, Scope, WriteResponse
@@ -33,10 +31,10 @@ MAX_BODY_BYTES = 16 << 10
 """Bodies above this size take the ASGI path, because uvicorn buffers only 64 KiB of a body until the application reads
 it."""
 
-Response: TypeAlias = tuple[int, HeaderBytes, bytes, int]
+type Response = tuple[int, HeaderBytes, bytes, int]
 """The status, the headers, the body, and the revision to report in the response (0 if there is none)."""
 
-PreparedCall: TypeAlias = tuple[Prepared[Any], Callable[[Any], Response]]
+type PreparedCall = tuple[Prepared[Any], Callable[[Any], Response]]
 """An operation of the service layer, and the function that encodes its result. The fast path and the ASGI path both use
 this pair to serve a request."""
 

@@ -4,15 +4,12 @@ This format is faster to build than ASGI's list of name-value pairs. One string 
 headers, whereas the list needs new objects for each header.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
-from typing import TypeAlias
 
 from oarlock.api.http.asgi import JSON, NO_STORE
 from oarlock.api.http.errors import Headers
 
-HeaderBytes: TypeAlias = bytes
+type HeaderBytes = bytes
 """One `name: value` line for each header, terminated by CRLF. Values must not contain line breaks."""
 
 

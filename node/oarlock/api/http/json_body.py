@@ -6,8 +6,6 @@
   a body is rejected.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter
@@ -97,7 +95,7 @@ T = TypeVar("T", bound=Struct)
 _NO_TYPES: Mapping[str, type[Struct]] = {}
 
 
-def decode_body(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]] = _NO_TYPES) -> T:
+def decode_body[T: Struct](body: bytes, shape: type[T], inner: Mapping[str, type[Struct]] = _NO_TYPES) -> T:
     """Decodes a body as JSON, regardless of its Content-Type. Raises a 400 for an invalid body.
 
     An empty body means `{}`. For an unknown field, the error lists the supported fields. If the unknown field is in an
@@ -109,7 +107,7 @@ def decode_body(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]] =
     return decoded
 
 
-def decode_in_steps(
+def decode_in_steps[T: Struct](
     body: bytes, shape: type[T], inner: Mapping[str, type[Struct]], max_parts: int, *, has_defaults: bool = True
 ) -> Steps[T]:
     """Works like `decode_body`, but yields after each pass over the body.
@@ -131,7 +129,7 @@ def _keeps_all_strings(body: bytes, decoded: Struct) -> bool:
     return b"\\u0022" not in body and msgspec.json.encode(decoded).count(b'"') == body.count(b'"')
 
 
-def _decode(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]]) -> T:
+def _decode[T: Struct](body: bytes, shape: type[T], inner: Mapping[str, type[Struct]]) -> T:
     try:
         return msgspec.json.decode(body.strip() or b"{}", type=shape)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as e:

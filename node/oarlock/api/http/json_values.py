@@ -1,14 +1,11 @@
 """Encodes bytes and durations for JSON responses. The functions are pure."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterable
-from typing import TypeAlias
 
 from msgspec import UNSET, UnsetType
 
-OptionalText: TypeAlias = str | UnsetType  # A field whose value is UNSET is omitted from the JSON.
+type OptionalText = str | UnsetType  # A field whose value is UNSET is omitted from the JSON.
 
 
 def text_fields(value: bytes) -> tuple[OptionalText, OptionalText]:

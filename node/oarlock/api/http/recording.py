@@ -1,7 +1,5 @@
 """Finishes a client's request, whichever protocol and path served it."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 from dataclasses import dataclass
 from time import perf_counter

@@ -1,7 +1,5 @@
 """Reads the body of an ASGI request within its size limit and the memory budget (safety rule 53, fair sharing)."""
 
-from __future__ import annotations
-
 from time import perf_counter
 
 from oarlock.api.counters import HttpCounts

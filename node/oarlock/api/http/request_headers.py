@@ -1,7 +1,5 @@
 """Parses the request headers that the applications understand, and builds the service's request context from them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -7,8 +7,6 @@ The functions are pure. They raise ApiError with status 400 for invalid input, o
 * Keys are bytes, and this module never decodes them as text.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import re
@@ -111,7 +109,7 @@ def decode_base64(value: bytes, subject: str) -> bytes:
     padded = value.replace(b" ", b"+").replace(b"-", b"+").replace(b"_", b"/").rstrip(b"=")
     try:
         return base64.b64decode(padded + b"=" * (-len(padded) % 4), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise bad_request(f"{subject} is not valid base64") from None
 
 

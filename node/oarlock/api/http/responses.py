@@ -1,7 +1,5 @@
 """Builds the complete responses that the handlers of the raw ASGI applications return. The functions are pure."""
 
-from __future__ import annotations
-
 import msgspec
 
 from oarlock.api.http.fast_path import Response

@@ -5,8 +5,6 @@ requests of its writing routes to these checks, together with the headers that t
 the same for query parameters, and the model of a body for its fields.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

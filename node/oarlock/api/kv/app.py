@@ -4,8 +4,6 @@ A handler parses the request, calls `oarlock.service`, and encodes the result. S
 regardless of their Content-Type, and anything that a handler does not understand is rejected.
 """
 
-from __future__ import annotations
-
 from typing import Final
 from urllib.parse import quote, urlencode
 

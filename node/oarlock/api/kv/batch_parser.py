@@ -3,8 +3,6 @@
 An invalid read or write becomes an error in its position, so that it fails alone.
 """
 
-from __future__ import annotations
-
 from binascii import a2b_base64
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Serves `POST /v1/batch` and `POST /v1/increment`. `batch_parser.py` parses their bodies."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Annotated, Final, Literal, cast

@@ -1,7 +1,5 @@
 """Serves the summaries of the store: `GET /v1/browse`, `GET /v1/history` and `GET /v1/locks`."""
 
-from __future__ import annotations
-
 import codecs
 from collections.abc import Mapping
 from typing import Final, Literal

@@ -1,7 +1,5 @@
 """Serves the routes under `/v1/elections`. Requests to resign are served by the same handler as lock releases."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """Serves the routes for single keys (`/v1/kv/{key}`), for deleting keys by prefix, and for compaction."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine, Mapping
 from dataclasses import replace
 from functools import partial

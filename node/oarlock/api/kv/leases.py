@@ -1,7 +1,5 @@
 """Serves the routes under `/v1/leases`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import UNSET, Struct, UnsetType

@@ -1,7 +1,5 @@
 """Serves `GET /v1/kv`, which lists keys either as JSON pages at a fixed revision or as a stream of JSON lines."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from time import perf_counter

@@ -5,8 +5,6 @@ still waiting for the lock after that time, it gets a 202, and the client keeps 
 waiting, the client adds the header `Oarlock-Queue-Entry` and repeats the request on any member.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 The functions are pure, and raise ApiError with status 400 for invalid input.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Defines and encodes the responses that several routes of the key-value store share. The functions are pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, TypeVar
 
@@ -70,7 +68,7 @@ def put_response(put: PutResult) -> Response:
     return 201 if put.created else 200, lines, body, put.revision
 
 
-def item_json(kind: type[K], item: KeyValue, *, with_value: bool = True) -> K:
+def item_json[K: KeyResponse](kind: type[K], item: KeyValue, *, with_value: bool = True) -> K:
     body = kind(create_revision=item.create_revision, mod_revision=item.mod_revision, version=item.version)
     body.key, body.key_b64 = text_fields(item.key)
     if with_value:

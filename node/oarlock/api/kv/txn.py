@@ -1,7 +1,5 @@
 """Serves `POST /v1/txn`. `txn_parser.py` parses its body."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, cast
 

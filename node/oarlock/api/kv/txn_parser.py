@@ -1,8 +1,6 @@
 """Parses the JSON of a transaction into a request for the service layer. The functions are pure."""
 
-from __future__ import annotations
-
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 from msgspec import UNSET, Struct, UnsetType
@@ -22,8 +20,8 @@ MAX_NESTING: Final = 128
 """Applying a Txn has no depth limit, and the depth at which its decoder fails can differ between members."""
 MAX_PREFIX_KEYS: Final = 1000
 
-Number: TypeAlias = int | dict[str, int]  # A bare value tests for equality, and {"gt": 3} selects an operator.
-Text: TypeAlias = str | dict[str, str]
+type Number = int | dict[str, int]  # A bare value tests for equality, and {"gt": 3} selects an operator.
+type Text = str | dict[str, str]
 
 
 class If(Struct, forbid_unknown_fields=True):

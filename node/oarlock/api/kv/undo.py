@@ -1,7 +1,5 @@
 """Serves the routes on which an undo is built: `GET /v1/revisions`, `GET /v1/deleted` and `POST /v1/revert`."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, Struct, UnsetType

@@ -1,7 +1,5 @@
 """Serves `GET /v1/usage`, which reports the size of the store by prefix. The Structs are in wire/usage_models.py."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -1,7 +1,5 @@
 """Parses `GET /v1/watch` requests and starts the watch. `watch_stream.py` encodes the response."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ Each revision is one message, and a long message is written in pieces. Each piec
 can accept it, so no data piles up in memory for a slow client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

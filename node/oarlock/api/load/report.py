@@ -1,7 +1,5 @@
 """Reports one member's own load. The other members fetch this report from `GET /admin/load` on the peer port."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import chain
 from time import perf_counter
@@ -35,7 +33,7 @@ def parse_seconds(query: Mapping[str, bytes]) -> int:
     return number(query, "seconds", MIN_SECONDS, MAX_SECONDS) or DEFAULT_SECONDS
 
 
-async def run_report_steps(node: Node, steps: Steps[T]) -> T:
+async def run_report_steps[T](node: Node, steps: Steps[T]) -> T:
     """Runs the steps as their own kind of work, so that they do not queue behind the callers that cause an overload."""
     return await run_steps(node.scheduler, RequestUsage(flow=("reporting",)), steps)
 

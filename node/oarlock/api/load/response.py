@@ -1,7 +1,5 @@
 """Merges the members' reports into the response of `GET /v1/load`. The functions are pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import reduce
 from typing import Final

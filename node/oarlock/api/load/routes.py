@@ -5,8 +5,6 @@
 * Concurrent requests for the same window share one collection.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 
@@ -69,7 +67,7 @@ async def _peer_report(node: Node, peer: Member, seconds: int) -> LoadReport | s
         return f"no response within {PEER_SECONDS} s"
     except PeerUnreachable as error:
         return str(error)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return "this version of Oarlock cannot parse the member's load report"
 
 

@@ -6,8 +6,6 @@ Invariants:
 * Light prefixes are added up by their first segment, so a flood on `sessions/ID/` is still attributed to `sessions/`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice

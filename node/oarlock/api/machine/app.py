@@ -7,8 +7,6 @@
 * A query runs in a thread, which also encodes its result (see `runtime.custom.queries`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

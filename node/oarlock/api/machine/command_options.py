@@ -1,7 +1,5 @@
 """Parses the query parameters of `POST /v1/commands/NAME`, which control waiting after a command raises `NotYet`."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 from urllib.parse import parse_qsl
 

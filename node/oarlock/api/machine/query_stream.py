@@ -5,8 +5,6 @@ response. All subscribers share one copy of a result. A long message is written 
 accepts them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final
@@ -78,7 +76,7 @@ class QueryStream(EventStream):
             self.start()
         except ApiError as error:
             self.opened.set_result(error)
-        except (OSError, RuntimeError):  # The transport rejects any use if the client has already disconnected.
+        except OSError, RuntimeError:  # The transport rejects any use if the client has already disconnected.
             self.opened.set_result(Disconnected())
         else:
             self._is_open = True

@@ -1,7 +1,5 @@
 """Serves `/v1/tables` and `/v1/timers`, which show the state of a custom state machine to administrators."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from typing import Any, Final, Literal

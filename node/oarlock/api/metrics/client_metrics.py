@@ -3,8 +3,6 @@
 If authentication is enabled, any valid token may read the metrics, even while the cluster has no leader.
 """
 
-from __future__ import annotations
-
 from oarlock.api.counters import HttpCounts
 from oarlock.api.framework.middleware import RouteName
 from oarlock.api.http.asgi import CERTIFICATE_NAME, NO_STORE, Receive, Scope, Send, respond, usage_of

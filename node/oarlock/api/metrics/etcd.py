@@ -7,8 +7,6 @@
   no labels, because it is not counted for each peer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from oarlock.api.etcd.headers import member_id

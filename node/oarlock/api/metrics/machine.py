@@ -5,8 +5,6 @@
   applied state, and never accesses that thread's `TypedExecutor`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

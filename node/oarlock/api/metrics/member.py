@@ -3,8 +3,6 @@
 The leader reports on all of its peers, so the metrics still show a member that is down and cannot be scraped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from oarlock.api.metrics.scrape import NO_SERIES, Scrape

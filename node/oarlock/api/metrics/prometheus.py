@@ -3,8 +3,6 @@
 The member maintains simple counters, which are converted only during a scrape.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The sources from which one scrape reads a member's metrics."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Adds the key-value store to an OpenAPI description."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from oarlock.api.kv.app import ROUTES

@@ -1,7 +1,5 @@
 """Adds a custom state machine to an OpenAPI description."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Collection, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Turns route declarations into OpenAPI operations."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -6,8 +6,6 @@
 * A slow peer does not delay the overview. Its poll continues, and a later collection uses the result.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -3,8 +3,6 @@
 This module does no I/O.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 from functools import cached_property

@@ -3,8 +3,6 @@
 At most one poll of a peer is in progress, and every request has a time limit and a size limit.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final
@@ -100,7 +98,7 @@ class PeerPoller:
             return
         try:
             events = EventsResponse.model_validate_json(await _get(self._node, address, "/admin/events")).events
-        except (PeerUnreachable, ValidationError):
+        except PeerUnreachable, ValidationError:
             return  # The next poll tries again.
         self._last_event = status.activity.last_event
         self._on_events(self.member.id, events)
@@ -111,7 +109,7 @@ class PeerPoller:
         self._samples_due_at = now + SAMPLES_SECONDS
         try:
             samples = SamplesResponse.model_validate_json(await _get(self._node, address, "/admin/samples")).samples
-        except (PeerUnreachable, ValidationError):
+        except PeerUnreachable, ValidationError:
             return  # A later poll tries again.
         self._on_samples(samples)
 

@@ -3,8 +3,6 @@
 Every problem is an entry of `oarlock.cluster.problems`. Unlike an alert, a problem is reported as soon as it is seen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise

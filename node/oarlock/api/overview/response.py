@@ -1,7 +1,5 @@
 """Builds the response of `GET /v1/overview` from an observation of the cluster. The functions are pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

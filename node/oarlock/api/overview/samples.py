@@ -4,8 +4,6 @@
 merges the coarser samples that each member records at all times.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from typing import Final

@@ -5,8 +5,6 @@ time. Members report the age of each event instead of a timestamp. Differences b
 affect the order of the events.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

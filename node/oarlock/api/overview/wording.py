@@ -1,7 +1,5 @@
 """Formats the quantities in the overview's sentences."""
 
-from __future__ import annotations
-
 
 def pluralize(count: int, noun: str) -> str:
     """Returns the count with a noun that has a regular plural, as in "1 failure" and "2 failures"."""

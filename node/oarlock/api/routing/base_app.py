@@ -4,8 +4,6 @@ These applications use no framework, because serving the same request through Fa
 time.
 """
 
-from __future__ import annotations
-
 import os
 from functools import lru_cache
 from itertools import count

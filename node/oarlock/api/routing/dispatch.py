@@ -1,7 +1,5 @@
 """Binds declared routes to the objects that serve them, and defines the request that a handler receives."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import NamedTuple

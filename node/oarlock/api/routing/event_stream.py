@@ -1,7 +1,5 @@
 """Sends the messages of a watch, an observed election or a live query as server-sent events or as lines of JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final, TypeVar
 
@@ -78,7 +76,7 @@ def heartbeat_of(headers: Mapping[bytes, bytes]) -> int | None:
 S = TypeVar("S", bound=EventStream)
 
 
-def open_stream(kind: type[S], app: RawApp, request: Request, accept: bytes = b"") -> S:
+def open_stream[S: EventStream](kind: type[S], app: RawApp, request: Request, accept: bytes = b"") -> S:
     """Creates the stream for a request. Nothing is written until the stream is started.
 
     If `accept` is given, it selects the stream's format, and the request's Accept header is ignored.

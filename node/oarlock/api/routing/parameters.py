@@ -1,7 +1,5 @@
 """Declares the parameters that several groups of routes share."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from oarlock.api.http.request_values import number

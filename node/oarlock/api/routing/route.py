@@ -5,20 +5,18 @@ headers and bodies, `/openapi.json` and the route tables in docs/reference/http-
 declarations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cached_property
 from types import MappingProxyType
-from typing import Any, Final, Literal, NamedTuple, TypeAlias
+from typing import Any, Final, Literal, NamedTuple
 
 from oarlock.api.http.fast_path import Response
 
-Schema: TypeAlias = dict[str, Any]
+type Schema = dict[str, Any]
 
-Content: TypeAlias = Mapping[str, tuple[type, ...]]
+type Content = Mapping[str, tuple[type, ...]]
 """The possible types of a body for each media type. For a stream, they are the types of its messages."""
 
 STREAM_TYPES: Final = ("text/event-stream", "application/x-ndjson")

@@ -9,8 +9,6 @@
 * Each connection uses the current certificate, so a new certificate file takes effect with the next connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl
@@ -131,7 +129,7 @@ class Acceptor:
         for _ in range(max(1, min(free_slots, ACCEPTS_PER_ITERATION))):
             try:
                 connection, _ = self._listener.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 return
             except OSError as e:
                 log.warning("connection_not_accepted", why=str(e))

@@ -8,8 +8,6 @@ TLS verifies a certificate only during the handshake, and a client may keep its 
   again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable

@@ -6,11 +6,9 @@
   A connection with a request in progress is never closed to make room.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Set
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from oarlock.api.transport.output import ConnectionOutput
 from oarlock.base.event_logging import log
@@ -36,7 +34,7 @@ class Connection(Protocol):
         """Closes the idle connection, and removes it from the port's `IdleConnections`."""
 
 
-IdleConnections: TypeAlias = dict[Connection, float]
+type IdleConnections = dict[Connection, float]
 """The idle connections of a port, each with the time at which it became idle, longest idle first.
 
 The connections add and remove themselves.

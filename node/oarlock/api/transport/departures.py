@@ -8,8 +8,6 @@ while its request, or the previous response, is recent. After that time, its wri
 `not_applied`, which is safe in both cases.
 """
 
-from __future__ import annotations
-
 import asyncio
 from math import inf
 from typing import Final

@@ -1,7 +1,5 @@
 """Defines what an HTTP/1.1 or HTTP/2 connection requires of its application and of its server."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import NamedTuple, Protocol
 

@@ -9,8 +9,6 @@
   and an HTTP/2 client sends input while it reads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import select

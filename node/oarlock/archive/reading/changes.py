@@ -3,8 +3,6 @@
 The log alone does not show which keys a command changed, because that depends on the state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Literal, NamedTuple
 

@@ -9,8 +9,6 @@ Invariants (safety rule 54, archives):
 * An error of the leader's clock no longer counts if the archiver saw both the error and its correction before the time.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from itertools import pairwise

@@ -6,8 +6,6 @@ Details of safety rule 54 (archives):
   extracted backup records that revision, and a restore always jumps beyond it.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from oarlock.archive.errors import ArchiveError

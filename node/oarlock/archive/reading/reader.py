@@ -1,7 +1,5 @@
 """Downloads and checks the objects of an archive, behind a blocking interface."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
@@ -72,7 +70,7 @@ class Reader:
         finally:
             stored.unlink(missing_ok=True)
 
-    def chunks(self, timeline: str, names: Sequence[ChunkName]) -> Generator[Chunk | Unusable, None, None]:
+    def chunks(self, timeline: str, names: Sequence[ChunkName]) -> Generator[Chunk | Unusable]:
         """Yields each chunk, or the reason why it cannot be used. Raises ArchiveError."""
         waiting, pending_bytes = deque(names), 0
         downloads: deque[asyncio.Task[bytes | Unusable]] = deque()

@@ -7,8 +7,6 @@ Invariants (safety rule 54, archives):
   saw. If no hash can be reached, the point is restored with a warning, so that the newest writes are not lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 

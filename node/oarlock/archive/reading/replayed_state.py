@@ -1,12 +1,9 @@
 """Applies archived entries to a private copy of a base, with the code that the members use."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
-from typing import TypeAlias
 
 import msgspec
 
@@ -26,7 +23,7 @@ from oarlock.raft.types import Entry, EntryKind
 JOB_BYTES = 256 << 10  # It limits the changed pages that a transaction keeps in memory.
 SWEEP_SECONDS = 0.05
 
-Observer: TypeAlias = Callable[[Sequence[Entry], Sequence[Sequence[Result]]], None]
+type Observer = Callable[[Sequence[Entry], Sequence[Sequence[Result]]], None]
 """Receives applied entries and their results, while the state still has the history of their changes."""
 
 

@@ -1,7 +1,5 @@
 """Finds the part of an archive that contains a requested point, or explains why there is none. This module is pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

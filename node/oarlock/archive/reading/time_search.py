@@ -3,8 +3,6 @@
 The times in the names only guide the search, because a wrong clock may have written them (safety rule 54, archives).
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Sequence

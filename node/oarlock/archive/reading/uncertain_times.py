@@ -5,8 +5,6 @@ read by default. It reveals the errors that last long, and most of those that be
 The periods are generous: `dating.py` decides about each time, and accepts many times within them.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Rehearses restores, and compares the replayed states with the hashes that the members reported."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from oarlock.archive.catalog import Catalog, Segment

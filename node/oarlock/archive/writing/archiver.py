@@ -8,8 +8,6 @@ Details of safety rule 54 (archives):
   takes a key from the store, where a writer could replace it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Callable, Sequence
@@ -50,7 +48,6 @@ class Archiver:
         that could not be uploaded stay there for the next archiver. Raises EncryptionRequired.
         """
         spool, backlog = Spool(scratch, self._settings, self.state), Backlog(scratch, self._settings, self.state)
-        needs_key = False
         try:
             async with asyncio.TaskGroup() as tasks:
                 work = tasks.create_task(self._run_as_owner(spool, backlog, scratch, stop))
@@ -58,12 +55,10 @@ class Archiver:
                 await asyncio.wait([work], timeout=STOP_SECONDS)
                 work.cancel()
         except* EncryptionRequired:
-            needs_key = True  # Before Python 3.11.4, an error that is raised here would be wrapped in a group.
+            raise EncryptionRequired(self._store.location) from None
         finally:
             spool.abandon()
             backlog.abandon()
-        if needs_key:
-            raise EncryptionRequired(self._store.location)
 
     async def _run_as_owner(self, spool: Spool, backlog: Backlog, scratch: Path, stop: asyncio.Event) -> None:
         await spool.adopt()

@@ -5,10 +5,9 @@ The pages outlive the archiver. They are not encrypted, because the next archive
 A saved page never counts as confirmed, so it can neither start a timeline nor claim a time (safety rule 54, archives).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
+from compression import zstd
 from contextlib import suppress
 from pathlib import Path
 
@@ -20,7 +19,6 @@ from oarlock.archive.writing.stash import Stash, Stashed
 from oarlock.archive.writing.state import ArchiverState
 from oarlock.errors import CallError
 from oarlock.peers.log_page import EntryId, LogPage
-from oarlock.storage.compressed import zstd
 
 
 class Backlog:

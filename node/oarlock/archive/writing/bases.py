@@ -1,7 +1,5 @@
 """Takes a base through the ordinary backup route, and stores it. A base is verified before and after its upload."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Notices the steps of the archiver's wall clock, by comparing it with the monotonic clock. This module is pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 MAX_SKEW_MS = 5000  # The archiver reports a larger step or difference between clocks, before it makes restores fail.

@@ -15,8 +15,6 @@ Details of safety rule 54 (archives):
   back, and a new timeline starts. A replay never crosses timelines.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterable

@@ -5,8 +5,6 @@ archiver, and objects that something else has deleted. Only the objects that the
 restorable. Whatever keeps the latest point from being restored, the remedy is a new base.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

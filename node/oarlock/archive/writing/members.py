@@ -1,7 +1,5 @@
 """Requests log entries and backups from the peer ports of the members. Every request may raise CallError."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import re

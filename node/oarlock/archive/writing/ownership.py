@@ -4,8 +4,6 @@ A lifecycle rule would expire the owner's record first, because it is the oldest
 it every day, and nobody else claims an archive that has lost the record while it is being written.
 """
 
-from __future__ import annotations
-
 from oarlock.archive.catalog import Catalog
 from oarlock.archive.names import OWNER
 from oarlock.archive.objects import create_object, load_catalog, read_text

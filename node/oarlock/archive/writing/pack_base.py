@@ -5,8 +5,6 @@ work at any time, and survives a crash. The arguments are the file, the backup's
 program prints the path of the base within its timeline.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from pathlib import Path

@@ -5,8 +5,6 @@ belongs to one hour of the day, by its digest. A day therefore costs one read of
 start the work again. A mark turns the object into a gap of the catalog, and is removed if the object is put right.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Iterable

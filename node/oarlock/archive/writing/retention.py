@@ -12,8 +12,6 @@ Details of safety rule 54 (archives):
   last base, and deletes bases before their logs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from bisect import bisect_right

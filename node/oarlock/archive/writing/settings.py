@@ -1,7 +1,5 @@
 """Defines the settings of an archiver."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Queues the chunks that wait for their upload. They are kept in temporary files, so they outlive the archiver."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from collections import deque

@@ -7,8 +7,6 @@ and a checksum reveals the pieces that a power loss has damaged.
 All methods block, and may be called from any thread.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

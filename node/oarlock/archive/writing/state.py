@@ -1,7 +1,5 @@
 """Holds what an archiver knows about its progress and its problems."""
 
-from __future__ import annotations
-
 import math
 import time
 from dataclasses import dataclass, field

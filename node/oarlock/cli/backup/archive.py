@@ -1,7 +1,5 @@
 """Implements `oarlock archive`, which keeps a continuous backup and restores any point from it."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

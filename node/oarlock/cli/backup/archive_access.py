@@ -3,8 +3,6 @@
 The modules that replay an archive are imported on demand, because that takes a third of a second.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

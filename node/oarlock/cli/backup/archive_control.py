@@ -1,7 +1,5 @@
 """Implements the commands that instruct an archiver through its store: `archive request-base` and `take-over`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from typing import Annotated, Any, TypeVar
@@ -56,7 +54,7 @@ def take_over(
     print_change("", {"owner": owner, "former_owner": former}, output)
 
 
-def _run(work: Coroutine[Any, Any, T]) -> T:
+def _run[T](work: Coroutine[Any, Any, T]) -> T:
     try:
         return asyncio.run(work)
     except StoreError as error:

@@ -1,7 +1,5 @@
 """Implements `oarlock archive run`, which copies the log and periodic bases to an archive."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

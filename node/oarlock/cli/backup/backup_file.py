@@ -4,8 +4,6 @@ The file is never modified. Input that is not a regular file, such as a pipe or 
 file. An etcd snapshot is first converted into a temporary backup, and that backup is then used instead.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

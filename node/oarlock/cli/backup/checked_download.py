@@ -4,8 +4,6 @@
 * A failure of the temporary copy never interrupts the download. It only leaves the backup unchecked.
 """
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import Iterator

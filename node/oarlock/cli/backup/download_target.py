@@ -5,8 +5,6 @@
 * Any other destination, such as a pipe, a device or stdout, is written to directly and is never replaced.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import io

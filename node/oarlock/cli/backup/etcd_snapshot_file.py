@@ -1,7 +1,5 @@
 """Converts an etcd snapshot into a temporary backup file, for the commands that read backups."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import Iterator

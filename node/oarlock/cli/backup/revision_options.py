@@ -1,7 +1,5 @@
 """Defines the options and the notes of the commands that make the revision jump (safety rule 35, revision jump)."""
 
-from __future__ import annotations
-
 import time
 from typing import Annotated
 

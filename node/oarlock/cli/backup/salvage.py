@@ -14,8 +14,6 @@ Details of safety rule 51 (damage never spreads):
   if the digest confirms it, applies no entry after a lost one, and tracks entries that use lost data.
 """
 
-from __future__ import annotations
-
 import math
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """Lists the states in a data directory from which a salvage can start, beginning with the most reliable."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Implements `oarlock snapshot`, which saves a consistent backup, inspects backups and salvages a damaged state."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json
@@ -270,7 +268,7 @@ def _download_timeout(client: httpx.Client, status_url: str) -> httpx.Timeout:
     """Returns a timeout that lets the member copy its state before the first byte. Raises httpx.HTTPError."""
     try:
         state_bytes = int(client.get(status_url).json()["state_bytes"])
-    except (ValueError, LookupError, TypeError):  # The download will report the error.
+    except ValueError, LookupError, TypeError:  # The download will report the error.
         state_bytes = 0
     return httpx.Timeout(copy_seconds(state_bytes), connect=client.timeout.connect)
 

@@ -1,7 +1,5 @@
 """Implements `oarlock snapshot export`, which converts a backup into a snapshot file that etcd can restore."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from contextlib import closing, suppress

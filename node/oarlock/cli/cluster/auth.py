@@ -4,8 +4,6 @@ A token is generated locally, and only its SHA-256 is sent. The response therefo
 can be retried if the response is lost. When a command creates a token, it prints only that token to stdout.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from typing import Annotated, Any

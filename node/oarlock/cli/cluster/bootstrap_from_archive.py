@@ -4,8 +4,6 @@ A plan in TMPDIR lets the same command resume. It holds the resolved point, beca
 It belongs to the first member's node ID, so it is never used for a later restore into other or emptied members.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 The command can be repeated with the same request ID, whether or not the previous attempt succeeded.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from typing import Any, NamedTuple

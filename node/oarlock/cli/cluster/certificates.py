@@ -5,8 +5,6 @@ Invariants:
 * A host's directory has everything that its member needs, and never the CA's key.
 """
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 import re

@@ -1,7 +1,5 @@
 """Implements `oarlock cluster`, which creates a cluster, optionally from saved data, or recovers a lost quorum."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Callable, Sequence
 from functools import partial

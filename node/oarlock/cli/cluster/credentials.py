@@ -3,8 +3,6 @@
 It uses the peer port, so it needs no client token, and also works while authentication is disabled.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from pathlib import Path

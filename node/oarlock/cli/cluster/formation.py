@@ -7,8 +7,6 @@ Invariants:
 * Members are added only while the cluster still rejects writes, and no member is ever removed.
 """
 
-from __future__ import annotations
-
 import hashlib
 import time
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 Each change is a compare-and-set, so it cannot overwrite a concurrent change to the configuration.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

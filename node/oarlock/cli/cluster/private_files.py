@@ -1,7 +1,5 @@
 """Writes the secrets of `oarlock cluster certificates` and `oarlock cluster credentials`, readable only by the user."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Callable, Iterator, Mapping

@@ -3,8 +3,6 @@
 Only URLs are checked for TLS, and not the members' certificates, because a proxy may terminate TLS.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ See safety rule 37 (quorum recovery). The decisions are made in `oarlock.quorum_
 command asks for confirmation before the one irreversible step, and it can be interrupted at any point and run again.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Collection, Mapping
 from typing import Annotated, TypeVar
@@ -150,7 +148,7 @@ def recover_cluster(
     print_change(successor, {"cluster_id": successor, "quarantine": quarantine, "voters": voters}, output)
 
 
-def run_steps(admin: AdminClient, steps: RecoverySteps[T]) -> T:
+def run_steps[T](admin: AdminClient, steps: RecoverySteps[T]) -> T:
     """Runs the generator `steps`, which implements a part of the recovery, and returns its result.
 
     The generator yields admin API requests. This function sends each request, and passes the response back.

@@ -3,8 +3,6 @@
 A restore has no override, so only a leader with a quorum prevents it. A cluster that does not respond counts as lost.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Provides a throwaway CA for `oarlock dev --tls` and for tests. The CA's private key is never written to disk."""
 
-from __future__ import annotations
-
 import datetime
 import os
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ administrator would use, so the cluster behaves as it does in production. The me
 exits, even if the command is killed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import os

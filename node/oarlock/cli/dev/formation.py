@@ -1,7 +1,5 @@
 """Starts the members of `oarlock dev`, and forms a cluster from them through the admin API."""
 
-from __future__ import annotations
-
 import secrets
 import time
 from functools import partial

@@ -5,8 +5,6 @@ arguments, for instance if a string must match a pattern. In that case, it build
 machine command or query.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json
@@ -90,7 +88,7 @@ def _example(path: str, function: Callable[..., Any], document: Schema) -> Examp
         types = typing.get_type_hints(function, include_extras=True)
         required = schema.get("required", ())
         arguments = {name: _argument(schema["properties"][name], models, types.get(name, Any)) for name in required}
-    except (_NoSample, NameError):
+    except _NoSample, NameError:
         return None
     # A query string can contain only scalars, and some of its names are reserved for the options of a read.
     options = {parameter["name"] for parameter in methods["post"].get("parameters", ())}

@@ -8,8 +8,6 @@
   run the previous code.
 """
 
-from __future__ import annotations
-
 import ast
 import contextlib
 import importlib.util

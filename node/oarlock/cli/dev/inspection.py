@@ -4,8 +4,6 @@ A new process has no cached modules, so it sees the current source files. It als
 `oarlock dev`.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

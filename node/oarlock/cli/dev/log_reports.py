@@ -4,8 +4,6 @@
 * A traceback shows only the frames outside Oarlock.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import OrderedDict
@@ -73,7 +71,7 @@ class LogTail:
 def _parse_event(line: bytes) -> object:
     try:
         return json.loads(line)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

@@ -3,8 +3,6 @@
 Data is deleted only if the cluster's directory is temporary.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import secrets
@@ -189,7 +187,7 @@ class Members:
         try:
             response = self._client.get(f"{process.peer_url}/admin/status")
             return StatusResponse.model_validate_json(response.content) if response.status_code == 200 else None
-        except (httpx.HTTPError, ValueError):
+        except httpx.HTTPError, ValueError:
             return None
 
     def keep_running(self, process: MemberProcess) -> None:

@@ -1,7 +1,5 @@
 """Shows what happens in a development cluster: elections, state changes, version changes and logged failures."""
 
-from __future__ import annotations
-
 import time
 
 from oarlock.cli.dev.log_reports import LogTail, RecentReports, report_of

@@ -5,8 +5,6 @@ to the output file as soon as it finds the source file, so `oarlock dev` learns 
 hangs or crashes.
 """
 
-from __future__ import annotations
-
 import inspect
 import os
 import signal
@@ -44,7 +42,7 @@ def probe(machine_spec: str, send: Callable[[Message], None]) -> None:
     send(LoadedClass(cls.__name__, cls.version, schema, _examples(cls)))
     try:
         tracker.follow_deferred_imports()
-    except (SyntaxError, ValueError) as error:  # Python 3.11 raises ValueError for a null byte in a source file.
+    except SyntaxError as error:
         send(LoadError(f"a module that is imported inside a function has an error: {describe_import_error(error)}"))
 
 

@@ -1,7 +1,5 @@
 """Defines the JSON lines that `probe` writes and `inspection` reads."""
 
-from __future__ import annotations
-
 import msgspec
 
 from oarlock.cli.dev.hints import Example

@@ -6,8 +6,6 @@
 * A restart is reported as successful only after the member's status has shown that the member can serve requests.
 """
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

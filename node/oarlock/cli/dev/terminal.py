@@ -1,7 +1,5 @@
 """Prints the events of a development cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """Implements `oarlock watch`, `txn` and `lease` on top of the Python client."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

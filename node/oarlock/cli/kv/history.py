@@ -1,7 +1,5 @@
 """Implements `oarlock history`, which shows when keys were changed and by which caller."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any

@@ -1,7 +1,5 @@
 """Implements `oarlock get`, `put`, `increment`, `delete` and `list`, which read and write keys from a shell."""
 
-from __future__ import annotations
-
 import base64
 import re
 import uuid

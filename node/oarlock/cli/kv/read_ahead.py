@@ -4,8 +4,6 @@ Otherwise, the listing's revision could be compacted while a slow reader blocks 
 so a short listing needs no disk. The others wait in a private file without a name, which disappears with the process.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Implements `oarlock lock` and `oarlock elect`, which run a command while holding a lock or leading an election."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Annotated, Any, NoReturn

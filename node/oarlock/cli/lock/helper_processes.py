@@ -3,8 +3,6 @@
 `helper_program` has the code of the guardian and the listener.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

@@ -1,7 +1,5 @@
 """Starts the command, and passes on the environment, descriptors and signal state that the wrapper inherited."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -4,8 +4,6 @@ While the wrapper waits for the lock, a fatal signal raises `SignalReceived`, so
 queue. Once the lock is held, every signal is instead stored until it can be forwarded to the command.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal
@@ -99,7 +97,7 @@ class Signals:
         self._queue.settimeout(seconds)
         try:
             return list(self._queue.recv(4096))
-        except (TimeoutError, BlockingIOError):
+        except TimeoutError, BlockingIOError:
             return []
 
 

@@ -9,8 +9,6 @@ The wrapper is the `oarlock` process, and the caller is the shell or script that
 * When the lock is lost, the command's process group is terminated.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

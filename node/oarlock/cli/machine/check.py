@@ -1,7 +1,5 @@
 """Implements `oarlock machine check`, which rehearses the release of a state machine class on a copy of a backup."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json

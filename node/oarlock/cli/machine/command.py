@@ -1,7 +1,5 @@
 """Defines the command group `oarlock machine`."""
 
-from __future__ import annotations
-
 import typer
 
 from oarlock.cli.command_base import OutputCommand

@@ -4,8 +4,6 @@
 * The rows stay on disk. As on a leader, the activation keeps its own changes in memory.
 """
 
-from __future__ import annotations
-
 import decimal
 import time
 import traceback

@@ -1,7 +1,5 @@
 """Defines the result of `oarlock machine check`, and formats it as text. Its fields are the command's JSON output."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Literal
 

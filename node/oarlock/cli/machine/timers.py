@@ -1,7 +1,5 @@
 """Implements `oarlock machine timers`, which lists, retries and discards the failed timers of a state machine."""
 
-from __future__ import annotations
-
 import time
 from typing import Annotated, Any
 

@@ -3,8 +3,6 @@
 Control characters in values are escaped.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Loads a member's state machine. This is either the key-value store or the user's class from `--machine`."""
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import sys

@@ -1,7 +1,5 @@
 """Decides which source files belong to the user's project, and detects changes to them."""
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import sysconfig

@@ -5,8 +5,6 @@ member accepts for as long as the file exists. If a file cannot be used, the tok
 logged once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING

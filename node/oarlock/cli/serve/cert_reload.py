@@ -8,8 +8,6 @@ Invariants:
 * Rejected files are checked again at every interval, because a certificate that is not valid yet may become valid.
 """
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 from collections.abc import Callable

@@ -5,8 +5,6 @@
   failures and full disks).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """Turns the options that are declared on dataclass fields into the parameters of a Typer command, and back."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import MISSING
@@ -29,7 +27,7 @@ def with_options(*groups: type) -> Callable[[Command], Command]:
     return decorate
 
 
-def from_options(group: Callable[..., T], values: Mapping[str, Any], **other_fields: Any) -> T:
+def from_options[T](group: Callable[..., T], values: Mapping[str, Any], **other_fields: Any) -> T:
     """Creates a dataclass from the values that a command received, and from the fields that no option sets."""
     converted = {}
     for field, option in declared_options(group):

@@ -3,8 +3,6 @@
 An option whose value is used as it is, apart from its unit, is declared on its field in `NodeSettings` or `Limits`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -3,8 +3,6 @@
 A check raises CommandError with a remedy if the member cannot run, and logs a warning for a lesser problem.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

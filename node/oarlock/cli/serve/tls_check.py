@@ -11,8 +11,6 @@ because an https URL may belong to a proxy. They replace it only in the data of 
   which a member that was down or removed during a TLS change does not have.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from oarlock.cli.output import USAGE, CommandError
@@ -38,7 +36,7 @@ def check_tls(configuration: ServeConfiguration) -> None:
         if omitted and directory.identity.tls_ports is None:
             configurations = peek_log_summary(directory).configurations
             used = _ports_with_https(directory.identity.node_id, configurations, settings.client_url)
-    except (StorageError, OSError):
+    except StorageError, OSError:
         return
     if lost := [port for port in omitted if port in used]:
         raise CommandError(

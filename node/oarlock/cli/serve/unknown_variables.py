@@ -5,8 +5,6 @@ history that its owner has asked for. A newer operator may set a variable that i
 only reports it, unless it concerns TLS or is almost the name of a setting. This module sees no values.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from difflib import get_close_matches

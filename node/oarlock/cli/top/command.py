@@ -1,7 +1,5 @@
 """Implements `oarlock top`, which shows the cluster's overview or its load by caller in a terminal."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import time
@@ -111,7 +109,9 @@ def _print_once(lines_for_width: Callable[[int], list[Line]]) -> None:
         print_result("\n".join(line.text for line in lines_for_width(sys.maxsize)))
 
 
-def _follow(report: T, fetch_next: Callable[[T], T], layout: Callable[[T], list[Line]], pause_seconds: float) -> None:
+def _follow[T](
+    report: T, fetch_next: Callable[[T], T], layout: Callable[[T], list[Line]], pause_seconds: float
+) -> None:
     """Redraws the screen until the user quits.
 
     While no member responds, the last report stays on the screen below a notice that it is outdated.

@@ -3,8 +3,6 @@
 Every line is escaped as a whole, so no text from a member can control the terminal.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -3,8 +3,6 @@
 Every line is escaped as a whole, so the name of a caller or a key cannot control the terminal.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Redraws a terminal with the lines of the overview, and detects when the user presses q to quit."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

@@ -1,7 +1,5 @@
 """Fetches the cluster overview or the load from the first member that provides it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final, TypeVar
 
@@ -82,7 +80,7 @@ class ClusterSource:
             raise diagnostics.call_error(response, write=False, url=url)
         try:
             return parse(response.content)
-        except (ValueError, msgspec.DecodeError):
+        except ValueError, msgspec.DecodeError:
             raise diagnostics.foreign_server(url, response, write=False) from None
 
 

@@ -10,8 +10,6 @@ The last line counts the keys, so that a truncated file is detected. Skipped key
 a resumed export are complete. No error message quotes a value.
 """
 
-from __future__ import annotations
-
 import codecs
 from collections.abc import Iterator
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Implements `oarlock export`, which writes the keys of a prefix at one revision."""
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 Without `--overwrite`, each write only creates its key, so repeating a part of an import changes nothing.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, suppress
@@ -131,7 +129,7 @@ def _progress_file(client: CommandClient, file: Path, *, overwrite: bool) -> Pat
 def _load(saved: Path) -> Totals:
     try:
         totals = msgspec.json.decode(saved.read_bytes(), type=Totals)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         print_note("No progress was saved for this file and cluster, so the import starts from the beginning.")
         return Totals()
     print_note(f"The import continues after line {totals.line:,}.")

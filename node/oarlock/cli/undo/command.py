@@ -1,7 +1,5 @@
 """Implements `oarlock diff` and `oarlock undo`, which return keys to an earlier state while the cluster runs."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections import Counter
@@ -251,7 +249,7 @@ def _write(store: LiveStore, plan: Plan, *, skips_changed: bool) -> None:
         raise CommandError(f"{cause.rstrip('.')}. {advice()}", code, reason=error.reason, problem=problem) from None
     except sqlite3.Error as error:
         raise CommandError(f"the plan cannot be updated: {error}. {advice()}", UNKNOWN, reason="file_error") from None
-    except (KeyboardInterrupt, SystemExit):
+    except KeyboardInterrupt, SystemExit:
         print_note(advice())
         raise
 

@@ -1,13 +1,11 @@
 """Compares two listings of keys, and decides what an undo does with each difference. This module performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 from msgspec import Struct
 
-Action: TypeAlias = Literal["create", "update", "delete", "skip"]
+Action = Literal["create", "update", "delete", "skip"]
 
 
 class Version(NamedTuple):

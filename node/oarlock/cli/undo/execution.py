@@ -8,8 +8,6 @@ Details of safety rule 55 (undo):
 * If that history is lost anyway, the user must confirm the rest of the plan again.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """Formats the plan of an undo. The functions are pure."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Sends the requests of a diff or an undo to the cluster. Every method can raise CallError."""
 
-from __future__ import annotations
-
 import base64
 import uuid
 from collections.abc import Iterator, Mapping, Sequence

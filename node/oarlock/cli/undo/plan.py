@@ -4,8 +4,6 @@
 * The file is locked while it is open, so two commands never work on one plan.
 """
 
-from __future__ import annotations
-
 import hashlib
 import sqlite3
 import time
@@ -13,7 +11,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 import msgspec
 
@@ -27,7 +25,7 @@ KUBERNETES_PREFIX: Final = b"/registry/"
 """Each of these keys gets its own revision. A Kubernetes client resumes a watch after the revision of its last event,
 so it would miss the other objects of that revision."""
 
-State: TypeAlias = Literal["pending", "leased", "changed"]
+type State = Literal["pending", "leased", "changed"]
 """A key is still to be written, or it is skipped for one of two reasons. A written key is removed from the plan."""
 
 _SCHEMA: Final = """

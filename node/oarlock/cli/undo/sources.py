@@ -1,7 +1,5 @@
 """Compares the cluster's keys with an earlier state from its history, a backup or an archive."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass

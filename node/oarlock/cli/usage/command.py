@@ -1,7 +1,5 @@
 """Implements `oarlock usage`, which shows the size of a cluster, a backup or an etcd snapshot by prefix."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -3,8 +3,6 @@
 The request has no time limit, because the member sends a line of progress every second.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final

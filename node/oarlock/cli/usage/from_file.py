@@ -1,7 +1,5 @@
 """Measures the size of a backup or an etcd snapshot by prefix."""
 
-from __future__ import annotations
-
 import errno
 import tempfile
 from pathlib import Path

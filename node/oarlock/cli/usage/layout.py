@@ -1,7 +1,5 @@
 """Formats the text output of `oarlock usage`. The functions are pure."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator
 from typing import Final

@@ -5,8 +5,6 @@ object is decoded or constructed. It reports only assignments that it has observ
 ignores the field. It cannot observe a constructor that is not Python code, such as the constructor of a Struct.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Compares a value with the schema of the active class version, and finds the fields that this version omits."""
 
-from __future__ import annotations
-
 import functools
 import json
 from typing import Any, NamedTuple
@@ -87,7 +85,7 @@ class Fitting:
             return self._fits_record(node, value, stored_part(schema))
         if isinstance(node, FixedTuple):
             items = schema.get("prefixItems", [])
-            return len(items) == len(value) and all(map(self.fits, node.items, value, items))
+            return len(items) == len(value) and all(map(self.fits, node.items, value, items, strict=False))
         if violation(value, _limits(node, schema)):
             return False
         if isinstance(node, Collection):

@@ -4,8 +4,6 @@ The two look alike, and constructors call factories without Oarlock's involvemen
 assigned value is the same in both runs, and a generated value is not. For random values, see `assignments.py`.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from oarlock.codec.types.records import Field
@@ -42,4 +40,4 @@ def _was_assigned(first: Any, first_default: Any, second: Any, second_default: A
     if not all(type(value) in (dict, list, tuple) for value in values):
         return False
     parts = [list(value.values() if type(value) is dict else value) for value in values]
-    return _was_assigned(*map(len, parts)) or any(map(_was_assigned, *parts))
+    return _was_assigned(*map(len, parts)) or any(map(_was_assigned, *parts, strict=False))

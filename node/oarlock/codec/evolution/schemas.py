@@ -5,8 +5,6 @@ the type of a dict's keys and the values of default factories. Exact schemas (se
 information, except for the values of default factories.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any, NamedTuple
@@ -207,7 +205,7 @@ class _Comparison:
             items, others = old.get("prefixItems"), new.get("prefixItems")
             if items is None or others is None:
                 return False
-            return len(items) <= len(others) and all(map(self.reads, items, others))
+            return len(items) <= len(others) and all(map(self.reads, items, others, strict=False))
         if not _is_looser(old.get("propertyNames", {}), new.get("propertyNames", {})):
             return False
         if "x-keys" in old and not ("x-keys" in new and self.reads(old["x-keys"], new["x-keys"])):

@@ -11,8 +11,6 @@ not change either.
   encoder's own limit depends on the Python version.
 """
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 import datetime
@@ -24,7 +22,7 @@ import types
 import typing
 import uuid
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
@@ -135,7 +133,7 @@ def _default(value: Any, factory: Any, missing: object) -> bytes | None:
     return None if value is missing or value is msgspec.UNSET else pack(value)
 
 
-class LegacyCodec(Generic[T]):
+class LegacyCodec[T]:
     """Encodes and decodes the values of one declared type."""
 
     __slots__ = ("decode", "mutable")

@@ -5,8 +5,6 @@ members apply the same commands and compare their state hashes. A member with th
 value exactly as a member on release 0.2.0 would, whenever the legacy format can represent that value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any

@@ -3,8 +3,6 @@
 Members of different releases compare their schemas, so the text of a schema must not change.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any, NamedTuple
 
@@ -62,7 +60,7 @@ def only_adds_fields(old: str, new: str) -> bool:
         return True
     try:
         return _extends(json.loads(old), json.loads(new), _Types({}, {}, set()))
-    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+    except ValueError, LookupError, TypeError, AttributeError, RecursionError:
         return False
 
 

@@ -1,7 +1,5 @@
 """Reads the fields of dataclasses, Structs, attrs classes and named tuples into one common form."""
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 import functools

@@ -3,8 +3,6 @@
 A dict keeps its order. A set is sorted by the encoding of its elements, so that equal sets have equal bytes.
 """
 
-from __future__ import annotations
-
 import functools
 from collections import defaultdict, deque
 from collections.abc import Iterable, Mapping, Sequence

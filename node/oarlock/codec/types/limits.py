@@ -1,7 +1,5 @@
 """Checks `msgspec.Meta` constraints, both on arguments and on the values that are written to the state."""
 
-from __future__ import annotations
-
 import operator
 import re
 from collections.abc import Callable, Mapping
@@ -34,7 +32,7 @@ def violation(value: Any, limits: Mapping[str, Any]) -> str:
         check, description = CHECKS[name]
         try:
             holds = check(value, limit)
-        except (TypeError, AttributeError, ArithmeticError):
+        except TypeError, AttributeError, ArithmeticError:
             holds = False
         if not holds:
             return description.format(limit)

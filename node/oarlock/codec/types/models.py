@@ -6,8 +6,6 @@ A model is stored by field name and restored without its validators. pydantic va
 an argument. JSON uses the model's aliases.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable, Iterator
 from typing import Any, Self

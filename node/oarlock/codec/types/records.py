@@ -5,8 +5,6 @@
   fields. Afterward, each field is reset to its stored value.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import types
@@ -332,7 +330,7 @@ class Record(Fielded):
                     self.validate(instance)
                 if self.after_init is not None and not self._is_struct:
                     self.after_init(instance)
-        except (Mismatch, Error):
+        except Mismatch, Error:
             # A check that a newer version of the class adds must not make stored rows unreadable.
             if is_checked or instance is None:
                 raise

@@ -4,10 +4,8 @@ A removed field is still declared, so the new class preserves its values until t
 them. The field's schema has the keyword REMOVED. Data in the form of that schema lacks the field.
 """
 
-from __future__ import annotations
-
 import typing
-from typing import Annotated, Any, Final, TypeAlias, TypeVar
+from typing import Annotated, Any, Final, TypeVar
 
 import msgspec
 
@@ -21,7 +19,7 @@ T = TypeVar("T")
 REMOVED: Final = "x-removed"
 _MARK: Final = msgspec.Meta(extra_json_schema={REMOVED: True, "deprecated": True})
 
-Removed: TypeAlias = Annotated[T, _MARK]
+Removed = Annotated[T, _MARK]
 """Marks a field, a parameter, a table or a `Value` whose data is deleted when this version becomes active."""
 
 

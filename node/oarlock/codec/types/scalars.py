@@ -1,7 +1,5 @@
 """Defines the `Node` classes that convert scalars, such as numbers, strings, times and enums."""
 
-from __future__ import annotations
-
 import datetime as dt
 import enum
 import math
@@ -198,7 +196,7 @@ class Text(Scalar):
             raise self.unexpected(data, mode)
         try:
             return self.cls(data)
-        except (ValueError, ArithmeticError):
+        except ValueError, ArithmeticError:
             raise Mismatch(f"Invalid {self.name}") from None
 
 

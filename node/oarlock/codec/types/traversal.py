@@ -3,8 +3,6 @@
 With a deterministic `set_order`, a value and the copy that is decoded from its JSON are visited in the same order.
 """
 
-from __future__ import annotations
-
 import copy
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping

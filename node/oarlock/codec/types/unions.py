@@ -11,8 +11,6 @@ In JSON, a value is read as the first alternative that accepts it. If that would
 adds the key `$type`, which names the correct one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import Any

@@ -3,8 +3,6 @@
 If the nodes parse a request themselves, `Fielded` rejects such fields instead.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from oarlock.codec import wire

@@ -6,8 +6,6 @@ names, which Oarlock never does. This restriction does not apply to the result o
 contain dataclasses, pydantic models and similar objects, because it is converted to lists, dicts and scalars.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import datetime as dt
 import enum

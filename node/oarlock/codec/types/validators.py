@@ -3,8 +3,6 @@
 This module is loaded only if a declared type has such metadata, so that other programs need not import pydantic.
 """
 
-from __future__ import annotations
-
 import datetime as dt
 import functools
 import operator

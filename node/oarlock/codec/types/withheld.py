@@ -4,8 +4,6 @@ A response masks pydantic's secrets, and omits the fields with `exclude=True`. I
 placeholders would overwrite the real data. The marks survive copying and pickling, and do not affect equality.
 """
 
-from __future__ import annotations
-
 import typing
 from collections.abc import Callable
 from typing import Any, Final

@@ -3,10 +3,8 @@
 This module writes nothing, so all comparisons see the store as it was before the transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from oarlock.kv.apply.store import WritableStore
 from oarlock.kv.commands import (
@@ -30,12 +28,12 @@ from oarlock.machine.interruption import CHECK_STEPS
 
 CHUNK_BYTES: Final = 256 << 10  # the size of the values that are compared between two yields
 
-Step: TypeAlias = PutKey | DeleteKeys | SeeKey | RangePut | DeleteRange | Readable
+type Step = PutKey | DeleteKeys | SeeKey | RangePut | DeleteRange | Readable
 _STEP_TYPES: Final = (RangePut, PutKey, DeleteKeys, DeleteRange, SeeKey, Readable)  # Each failed comparison is slow.
-ChosenStep: TypeAlias = Step | bool
+type ChosenStep = Step | bool
 """A step in the chosen branch. A bool records whether the comparisons of a (nested) transaction succeeded."""
 
-NumberReaders: TypeAlias = dict[int, Callable[[bytes, bytes], int]]
+type NumberReaders = dict[int, Callable[[bytes, bytes], int]]
 """For each numeric target, a function that reads that field from a record of the `keys` tree."""
 
 UNSIGNED_READERS: Final[NumberReaders] = {

@@ -1,7 +1,5 @@
 """Applies Increment. Which values count as integers is part of cluster version 6."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -10,8 +10,6 @@ Details of safety rule 55 (undo):
 * `Revert` never attaches a lease, and treats a leased key as a conflict.
 """
 
-from __future__ import annotations
-
 from oarlock.kv.apply.store import RevisionWriter, Work, WritableStore
 from oarlock.kv.commands import Begin, Compact, Delete, DeleteKeys, Put, Revert, RevertKey, pack_number, pack_numbers
 from oarlock.kv.encoding import MAX_KEY_BYTES

@@ -3,8 +3,6 @@
 See safety rule 29 (lease timing). `kv/leases/leases.py` describes how a queue is stored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 
 from oarlock.cluster.versions import SHARED_LEASES_SINCE

@@ -4,10 +4,8 @@ A command returns INVALID until its cluster version is active. An older member t
 the same result, so the members' states stay identical (safety rule 34, mixed versions).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -41,7 +39,7 @@ class KvSession(WritableStore, SessionWithoutVersions):
     def apply(self, payload: bytes, context: ApplyContext) -> Result | Work:
         try:
             operation = decode_operation(payload)
-        except (msgspec.DecodeError, RecursionError):
+        except msgspec.DecodeError, RecursionError:
             return self.result(Status.INVALID)
         first_version, handler = COMMANDS[type(operation)]
         if context.cluster_version < first_version:
@@ -60,7 +58,7 @@ class KvSession(WritableStore, SessionWithoutVersions):
             operation = decode_operation(payload)
             while isinstance(operation, commands.Fenced):
                 operation = decode_operation(operation.payload)
-        except (msgspec.DecodeError, RecursionError):
+        except msgspec.DecodeError, RecursionError:
             return False
         return isinstance(operation, (commands.RevokeLease, commands.Leave))
 
@@ -86,7 +84,7 @@ def _apply_batch(session: KvSession, batch: commands.WriteBatch, context: ApplyC
     return session.result(Status.OK, pack_results(revision, results))
 
 
-Handler: TypeAlias = Callable[[KvSession, Any, ApplyContext], Result | Work]
+type Handler = Callable[[KvSession, Any, ApplyContext], Result | Work]
 
 COMMANDS: Final[dict[type[Operation], tuple[int, Handler]]] = {
     commands.Put: (KEYS_SINCE, keys.apply_put),

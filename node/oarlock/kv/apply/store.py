@@ -4,11 +4,9 @@ The revision advances by one for each command that changes keys, including each 
 other command that advances it is Begin.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator, Sequence
 from hashlib import blake2b
-from typing import Final, TypeAlias
+from typing import Final
 
 from oarlock.kv import retention
 from oarlock.kv.commands import DeleteKeys, DeleteRange
@@ -52,7 +50,7 @@ _unpack_meta: Callable[[bytes], tuple[int, int, int, bytes]] = META.unpack_from
 _ABSENT = 0, 0, 0, 0
 _number = int.from_bytes  # big-endian
 
-Work: TypeAlias = Generator[None, None, Result]
+type Work = Generator[None, None, Result]
 """A generator that applies a potentially slow command. It yields wherever it can pause for the event loop."""
 
 

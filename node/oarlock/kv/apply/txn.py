@@ -7,8 +7,6 @@ in these ways, which are part of their released behavior:
 * Only RangeTxn has a depth limit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Sequence
 from typing import Final
 

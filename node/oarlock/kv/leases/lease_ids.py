@@ -1,7 +1,5 @@
 """Converts lease IDs, which are signed in etcd's API and unsigned in the store. Both have the same 64 bits."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _SIGN: Final = 1 << 63

@@ -23,8 +23,6 @@ Invariants:
 * The leases are part of the state hash. `lease_keys` and `queues` are not, because they are derived from the keys.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from hashlib import blake2b

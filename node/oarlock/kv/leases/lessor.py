@@ -32,12 +32,10 @@ Details of safety rule 29 (lease timing):
 * Some keepalives are accepted beyond the limits for reads and writes, so a backlog cannot crowd them out.
 """
 
-from __future__ import annotations
-
 import heapq
 from itertools import islice
 from math import inf
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -100,7 +98,7 @@ class TimeLeft(Struct, frozen=True, array_like=True, tag=2, gc=False):
     lease: int
 
 
-LeaseRequest: TypeAlias = Renew | TimeLeft
+LeaseRequest = Renew | TimeLeft
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder: msgspec.msgpack.Decoder[LeaseRequest] = msgspec.msgpack.Decoder(LeaseRequest)
@@ -240,7 +238,7 @@ class Lessor:
         try:
             command = decode_operation(payload)
             self._backlog.add(command, index, term, own_term=term == self._term)
-        except (msgspec.DecodeError, RecursionError):  # An undecodable command changes nothing when it is applied.
+        except msgspec.DecodeError, RecursionError:  # An undecodable command changes nothing when it is applied.
             return
         if isinstance(command, CheckpointLeases) and command.term == term:
             # From here on, `_backlog` tracks the checkpoint. A request about these leases therefore does not have to

@@ -16,12 +16,10 @@ Details of safety rule 29 (lease timing):
   writes and permission changes of earlier terms, which may have been acknowledged.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from enum import Enum, auto
-from typing import Final, TypeAlias
+from typing import Final
 
 from oarlock.kv.commands import (
     CheckpointLeases,
@@ -60,7 +58,7 @@ class SubjectKind(Enum):
     HOLD = auto()  # A Hold command for the queue entry with a given token. The value is the new TTL.
 
 
-Subject: TypeAlias = tuple[SubjectKind, int] | tuple[SubjectKind, bytes] | tuple[SubjectKind, int, int]
+type Subject = tuple[SubjectKind, int] | tuple[SubjectKind, bytes] | tuple[SubjectKind, int, int]
 
 
 class LeaseBacklog:

@@ -14,8 +14,6 @@ Invariants:
 * A deadline in memory takes precedence over a stored one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator
 from itertools import islice
 from math import ceil, floor

@@ -4,11 +4,9 @@
 * A summary contains only the first bytes of a value. One call reads at most about `READ_BYTES` of values.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from oarlock.kv.commands import queue_key
 from oarlock.kv.encoding import (
@@ -39,7 +37,7 @@ MAX_COUNTED_WAITERS: Final = 20
 MAX_DELETED_IN_GROUP: Final = 1000  # It must be below PAGE_STEPS, because each call of `level` starts a new count.
 _QUEUE_ENTRY_BYTES: Final = 16
 
-NameRange: TypeAlias = tuple[bytes, bytes | None]
+type NameRange = tuple[bytes, bytes | None]
 """An inclusive start and an exclusive end. An end of None means that there is no upper bound."""
 
 

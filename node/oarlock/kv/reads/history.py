@@ -13,8 +13,6 @@ Details of safety rule 42 (watch progress):
   gaps up to its current revision. Otherwise, the watch fails.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from oarlock.kv.compaction import oldest_intact_revision, swept_to

@@ -3,9 +3,7 @@
 Every function is read-only, and examines at most `SEARCH_STEPS` changes.
 """
 
-from __future__ import annotations
-
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from oarlock.kv.encoding import (
     TOMBSTONE,
@@ -25,7 +23,7 @@ from oarlock.machine.change_records import ChangeRecord, decode_change_record
 
 SEARCH_STEPS: Final = 256
 
-Position: TypeAlias = tuple[int, int]
+type Position = tuple[int, int]
 """A revision and a sub-revision."""
 
 

@@ -10,8 +10,6 @@ The measurement is kept in the leader's memory. A new leader starts the measurem
 the changes that it has not measured yet.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from oarlock.kv.encoding import LAST_SUB, META, REVISION_BYTES

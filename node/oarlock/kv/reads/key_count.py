@@ -8,8 +8,6 @@ Details of safety rule 22 (store layout):
 * Members count on their own schedule, so the number is not hashed, and no command may depend on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

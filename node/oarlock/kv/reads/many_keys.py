@@ -1,10 +1,8 @@
 """Reads the keys of a batch, in steps of less than a millisecond. The function has no side effects."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 
@@ -31,7 +29,7 @@ class Omitted(Enum):
     RESPONSE_FULL = "response_full"
 
 
-ReadResult: TypeAlias = KeyValue | Omitted | Exception | None
+type ReadResult = KeyValue | Omitted | Exception | None
 
 
 class ReadStep(NamedTuple):

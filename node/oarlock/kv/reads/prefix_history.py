@@ -7,8 +7,6 @@ prefix's keys, which is quick if there are few of them.
 Every function is read-only, and examines at most `SEARCH_STEPS` records. A position is a packed revision.
 """
 
-from __future__ import annotations
-
 from heapq import nlargest
 from typing import NamedTuple
 

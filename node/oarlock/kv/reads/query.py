@@ -9,8 +9,6 @@ There is one exception. A request can pin a revision, which protects that revisi
 of the revision's data.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import replace
 

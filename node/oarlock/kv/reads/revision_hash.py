@@ -5,8 +5,6 @@ The hash is the sum of the digests of all versions that were current at the revi
 been deleted yet.
 """
 
-from __future__ import annotations
-
 from oarlock.kv.encoding import AFTER_KEY, META, REVISION_BYTES, end_of
 from oarlock.kv.metadata import KEYS, read_metadata
 from oarlock.kv.reads.query import PAGE_STEPS, check_revision

@@ -6,17 +6,15 @@ Invariants:
 * Compacted versions are ignored, so the result does not depend on whether they have been deleted yet.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from heapq import heappush, heapreplace
 from operator import sub
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 LARGEST_KEYS: Final = 10
 
-VersionSize: TypeAlias = tuple[bytes, int, int, bool]
+type VersionSize = tuple[bytes, int, int, bool]
 """The key of a version, its revision, the size of its key and value, and whether it is a deletion."""
 
 
@@ -29,7 +27,7 @@ class Totals(NamedTuple):
     changes: int = 0
 
     def minus(self, other: Totals) -> Totals:
-        return Totals._make(map(sub, self, other))
+        return Totals._make(map(sub, self, other, strict=False))
 
 
 class Usage(NamedTuple):

@@ -1,7 +1,5 @@
 """Reads the size of every stored version in key order, in steps of about a millisecond (input for usage.py)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from oarlock.kv.encoding import INVERSE, RECORD_HEADER_BYTES, REVISION_BYTES, TOMBSTONE, escape, revision_of, unescape

@@ -3,15 +3,13 @@
 A set refers to the byte strings from which it was made, and copies none of them. This module performs no I/O.
 """
 
-from __future__ import annotations
-
 import heapq
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from operator import itemgetter
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
-Range: TypeAlias = tuple[bytes, bytes | None]
+type Range = tuple[bytes, bytes | None]
 """An inclusive start and an exclusive end. None means that there is no end."""
 
 

@@ -4,8 +4,6 @@ Every member keeps all permissions in memory, and the limits for single tokens a
 The sizes estimate that memory. They decide whether a command succeeds, so they must never change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Defines roles, and resolves them into the permissions of a token. This module performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property, lru_cache
 from itertools import chain

@@ -20,13 +20,11 @@ Details of safety rule 36 (replicated permissions):
 * Only the check of a token's expiry on arrival uses the member's own clock.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b, sha256
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 from urllib.parse import quote, unquote
 
 import msgspec
@@ -115,7 +113,7 @@ class SwitchAuth(Struct, frozen=True, array_like=True, tag=3):
     issue: IssueToken | None = None
 
 
-AuthChange: TypeAlias = IssueToken | RevokeToken | SwitchAuth
+AuthChange = IssueToken | RevokeToken | SwitchAuth
 
 _encoder = msgspec.msgpack.Encoder()
 _change_decoder: msgspec.msgpack.Decoder[AuthChange] = msgspec.msgpack.Decoder(AuthChange)
@@ -298,7 +296,7 @@ class AuthSession:
         """Applies an `AuthChange` in steps. An invalid payload returns INVALID instead of raising an exception."""
         try:
             change = decode_change(command.payload)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             return Result(Status.INVALID, 0)
         state = self.state
         issue = change if isinstance(change, IssueToken) else change.issue if isinstance(change, SwitchAuth) else None

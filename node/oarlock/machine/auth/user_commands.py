@@ -9,11 +9,9 @@ Details of safety rule 36 (replicated permissions):
   Without the option, no client can disable authentication.
 """
 
-from __future__ import annotations
-
 import re
 from enum import IntEnum
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -77,7 +75,7 @@ class DisableAuth(Struct, frozen=True, array_like=True, tag=14):
     """Disables authentication."""
 
 
-UserChange: TypeAlias = (
+UserChange = (
     AddUser
     | DeleteUser
     | ChangePassword
@@ -106,7 +104,7 @@ class RegisterSession(Struct, frozen=True, array_like=True, tag=16):
     digest: bytes
 
 
-UserCommand: TypeAlias = UserChange | Setup | RegisterSession
+UserCommand = UserChange | Setup | RegisterSession
 
 
 class Reason(IntEnum):
@@ -150,7 +148,7 @@ def decode_user_command(payload: bytes) -> UserCommand | None:
     """Returns None if the payload is not one of this module's commands."""
     try:
         return _decoder.decode(payload)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
 
 

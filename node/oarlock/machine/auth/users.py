@@ -15,8 +15,6 @@ Details of safety rule 36 (replicated permissions):
 * A restore keeps or drops users and roles together. An import never grants more than etcd did.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from typing import assert_never
 
@@ -63,7 +61,7 @@ def deletes_expired_tokens(payload: bytes) -> bool:
         return isinstance(command.change if isinstance(command, commands.Setup) else command, commands.AddUser)
     try:
         change = decode_change(payload)
-    except (DecodeError, UnicodeDecodeError, RecursionError):
+    except DecodeError, UnicodeDecodeError, RecursionError:
         return False
     return isinstance(change.issue if isinstance(change, SwitchAuth) else change, IssueToken)
 

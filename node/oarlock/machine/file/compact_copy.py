@@ -9,8 +9,6 @@ Invariants:
   that transaction or of any later one, so they stay intact while the child reads them.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

@@ -15,8 +15,6 @@ Details of safety rule 5 (disk failures and full disks):
   apply every entry, and address space cannot be enlarged.
 """
 
-from __future__ import annotations
-
 import functools
 import mmap
 from contextlib import ExitStack
@@ -60,6 +58,6 @@ def _fits(size: int) -> bool:
         try:
             for length in (*(size,) * OPEN_MAPS, OTHER_BYTES):
                 maps.enter_context(mmap.mmap(-1, length, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS, mmap.PROT_READ))
-        except (OSError, OverflowError):  # OverflowError means that the length is too large for a 32-bit host.
+        except OSError, OverflowError:  # OverflowError means that the length is too large for a 32-bit host.
             return False
     return True

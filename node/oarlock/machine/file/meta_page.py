@@ -14,8 +14,6 @@ Details of safety rule 46 (checkpoints):
   cannot rebuild.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from pathlib import Path

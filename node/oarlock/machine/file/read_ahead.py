@@ -5,8 +5,6 @@ order, or which fits into memory. Otherwise, it multiplies the I/O. The live sta
 pass over a whole file keeps it only while it wastes a bounded amount. Nothing here affects the result of a read.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

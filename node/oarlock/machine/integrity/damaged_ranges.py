@@ -11,8 +11,6 @@ Damage that no single page explains gets a wider fence:
     a page that is used twice, or lost                everything, because a write may have copied an outdated page
 """
 
-from __future__ import annotations
-
 import struct
 from operator import lt
 from pathlib import Path
@@ -98,7 +96,9 @@ class _Locator(WorkingFileVerifier):
         if tree is None:
             return
         keys, children = self._keys, self._children
-        is_ordered = all(map(lt, keys, keys[1:])) and all(low <= key and (not high or key < high) for key in keys)
+        is_ordered = all(map(lt, keys, keys[1:], strict=False)) and all(
+            low <= key and (not high or key < high) for key in keys
+        )
         is_placed = bool(keys) and is_ordered and bool(children) == (depth < ctx["db"].depth)
         is_damaged = self._take_errors(known) or not is_placed
         if is_damaged or not children:
@@ -152,7 +152,7 @@ def find_fence(path: Path, meta_pages: bytes) -> Fence:
 def _locate(locator: _Locator) -> Fence:
     try:
         has_other_problems = bool(locator.verify())  # type: ignore[no-untyped-call]
-    except (VerifyError, struct.error, IndexError, ValueError):  # ValueError: a tree has a page of the main tree.
+    except VerifyError, struct.error, IndexError, ValueError:  # ValueError: a tree has a page of the main tree.
         return TOTAL_FENCE
     if has_other_problems or locator.has_shared_page or STATE in locator.ranges:
         return TOTAL_FENCE

@@ -20,8 +20,6 @@ Details of safety rule 50 (record checks):
   miss outdated pages.
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 from collections.abc import Callable
@@ -101,7 +99,7 @@ class _PageVerifier(_Verifier):
     def _walk_leaf(self, ctx: Any, pgno: int, buf: bytes) -> None:
         """Accepts the ordinary nodes of an intact page together, which is several times faster than the verifier."""
         keys, flagged = self._nodes(ctx, pgno, buf, is_leaf=True) or ([], [])
-        is_ordered = bool(keys) and all(map(lt, (ctx["last_key"] or b"", *keys), keys))
+        is_ordered = bool(keys) and all(map(lt, (ctx["last_key"] or b"", *keys), keys, strict=False))
         if not is_ordered or ctx["is_free"]:
             super()._walk_leaf(ctx, pgno, buf)  # type: ignore[no-untyped-call]
             return

@@ -11,20 +11,18 @@ Invariants:
 * If the structure of a tree shows that records may be missing, the tree has a gap that covers their keys.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from oarlock.machine.file import meta_page
 from oarlock.machine.file.meta_page import Root
 from oarlock.machine.state_records import STATE
 
-Read: TypeAlias = Callable[[int, int], bytes]
+type Read = Callable[[int, int], bytes]
 """Takes a length and an offset, and returns that part of the file."""
-OnRecord: TypeAlias = Callable[[str, bytes, bytes], bool]
+type OnRecord = Callable[[str, bytes, bytes], bool]
 """Takes the name of a tree, a key and its data. Returns False if the record is damaged."""
 
 _PAGE = struct.Struct("=QQxxHHH")

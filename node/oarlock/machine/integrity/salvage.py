@@ -6,8 +6,6 @@ Invariants:
 * Authentication is never silently disabled.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections import defaultdict
@@ -15,7 +13,7 @@ from collections.abc import Callable, Container, Iterator
 from contextlib import contextmanager, suppress
 from enum import StrEnum
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import lmdb
 import msgspec
@@ -104,9 +102,9 @@ class KnownState(NamedTuple):
     state_hash: str = ""
 
 
-CopyContent: TypeAlias = Callable[[DamagedState, Trees, Losses], None]
+type CopyContent = Callable[[DamagedState, Trees, Losses], None]
 """Copies the readable data of a state machine into an empty state."""
-MachineOf: TypeAlias = Callable[[str, Container[str]], tuple[StateMachine, CopyContent]]
+type MachineOf = Callable[[str, Container[str]], tuple[StateMachine, CopyContent]]
 """Takes the stored name of the state machine, which is empty if it is lost, and the names of the file's trees."""
 
 

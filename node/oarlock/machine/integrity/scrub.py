@@ -9,8 +9,6 @@ Details of safety rule 50 (record checks):
   sum of the tree in which it resumes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from oarlock.machine import applied_metadata, idempotency

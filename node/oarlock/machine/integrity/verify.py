@@ -7,8 +7,6 @@ Invariants:
   process with a signal.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import threading

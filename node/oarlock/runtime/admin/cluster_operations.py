@@ -4,8 +4,6 @@ If an operation changes something, it returns only when the change is committed,
 The Raft core and the data directory, not this module, decide whether an operation is safe.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 

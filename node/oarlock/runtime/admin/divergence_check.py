@@ -5,8 +5,6 @@ notices it. The member becomes Corrupt first (safety rule 26, state hash compari
 proves the damage. See safety rule 51 (damage never spreads).
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

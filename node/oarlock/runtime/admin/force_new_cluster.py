@@ -6,8 +6,6 @@ Invariants, from safety rule 37 (quorum recovery):
 * If the log cannot be applied completely, the request is rejected and the member stays frozen.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from functools import partial

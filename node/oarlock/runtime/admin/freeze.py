@@ -6,8 +6,6 @@ Invariants, from safety rule 37 (quorum recovery):
 * The freeze belongs to one request ID, and only a request with that ID can unfreeze the member.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import NamedTuple

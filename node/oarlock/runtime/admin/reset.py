@@ -6,8 +6,6 @@ Invariants:
 * If the disk fails partway through, the member may have neither its old data nor a new identity, so the process exits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

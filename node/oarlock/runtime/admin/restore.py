@@ -5,8 +5,6 @@ the member is either still Idle or a complete member of the new cluster; startup
 safety rules 16 (cluster ID binding) and 35 (revision jump).
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import AsyncIterator, Iterator

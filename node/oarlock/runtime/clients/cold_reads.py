@@ -14,8 +14,6 @@ Details of safety rule 25 (short read transactions):
   and repeat the interrupted part later.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -142,7 +140,9 @@ class ColdReads:
             self._check = self._budget.check
 
 
-def _bound(read: Callable[[Trees, *Arguments], object], *arguments: *Arguments) -> Callable[[Trees], object]:
+def _bound[*Arguments](
+    read: Callable[[Trees, *Arguments], object], *arguments: *Arguments
+) -> Callable[[Trees], object]:
     return lambda trees: read(trees, *arguments)
 
 

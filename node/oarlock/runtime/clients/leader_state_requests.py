@@ -13,8 +13,6 @@ Invariants:
 * A burst of requests is served and retried in steps (safety rule 53, fair sharing).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -264,7 +262,7 @@ class LeaderRequests:
     def _preview_entry(self, leader_state: LeaderState, entry: Entry) -> None:
         try:
             commands = decode_batch(entry.data).commands
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):  # The member will stop at this entry.
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:  # The member will stop at this entry.
             self._barrier_index = entry.index
             return
         for command in commands:

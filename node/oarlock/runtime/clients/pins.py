@@ -20,8 +20,6 @@ Details of safety rule 24 (non-blocking apply):
   compacted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Final

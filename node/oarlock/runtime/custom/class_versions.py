@@ -10,8 +10,6 @@ Details of safety rule 34 (mixed versions):
   term and no class version is active.
 """
 
-from __future__ import annotations
-
 from oarlock.raft.state import Role
 from oarlock.raft.types import NodeId
 from oarlock.runtime.context import Context

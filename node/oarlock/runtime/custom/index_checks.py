@@ -1,7 +1,5 @@
 """Gives a custom state machine the time to check its indexes, in short steps between the member's other work."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -12,8 +12,6 @@ Invariants (safety rule 40, execution on the leader):
 * All functions in this module perform blocking I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -59,7 +57,7 @@ def verified_state(path: Path, machine: StateMachine, entries: Sequence[Entry]) 
     """
     try:
         report = inspect(path, _AnyVersion(machine))
-    except (WrongState, FileNotFoundError):
+    except WrongState, FileNotFoundError:
         return None
     position = report.position
     is_in_log = any((entry.index, entry.term) == (position.index, position.term) for entry in entries)

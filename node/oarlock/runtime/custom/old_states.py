@@ -14,8 +14,6 @@ Details of safety rule 34 (mixed versions):
   a snapshot and deletes its older ones. If it restarts before that, it checks the replay against its intact state file.
 """
 
-from __future__ import annotations
-
 from oarlock.cluster.versions import OLDEST_SERVED_VERSION
 from oarlock.raft.types import NodeId
 from oarlock.runtime.context import Context

@@ -1,7 +1,5 @@
 """Bundles the threads in which a member runs a user's code, so that a simulation can replace them, like `Host`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

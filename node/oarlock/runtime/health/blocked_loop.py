@@ -10,8 +10,6 @@ The loop then cannot notice or report anything. See safety rule 58 (impaired mem
 * The duration is counted in samples, so a pause of the whole process adds only one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -14,8 +14,6 @@ Details of safety rule 58 (impaired members):
 * Each drain has an owner, so that a removal's drain and a drain for health do not cancel each other.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 from math import inf

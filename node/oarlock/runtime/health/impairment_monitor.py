@@ -13,8 +13,6 @@ For example, with the default unit of one second, a follower's disk hangs at 0 s
   units without a symptom.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from math import inf

@@ -6,8 +6,6 @@
 * As in `impairment`, the *unit* is the election timeout, but at least a second.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from contextlib import suppress

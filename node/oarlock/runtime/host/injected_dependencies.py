@@ -4,8 +4,6 @@ The runtime obtains these only through `Host`. A simulation supplies its own imp
 reproduce the run of a whole cluster from one seed.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import gc
 import os

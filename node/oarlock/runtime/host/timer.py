@@ -7,8 +7,6 @@ Invariants:
 * Postponing the deadline costs nothing, which matters because every driver iteration does it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

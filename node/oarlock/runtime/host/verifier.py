@@ -11,8 +11,6 @@ Details of safety rule 51 (damage never spreads):
 * A child process verifies files above 1 MiB. If the child fails, the copy is not used, but nothing counts as damaged.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

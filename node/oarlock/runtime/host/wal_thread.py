@@ -15,8 +15,6 @@ Details of safety rule 3 (no silent truncation):
   an empty frame within 10 ms of becoming idle.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import queue
@@ -24,7 +22,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeVar
 
 from msgspec import Struct
 
@@ -64,7 +62,7 @@ class Durable(Struct, frozen=True):
     wal_bytes: int
 
 
-Item: TypeAlias = "Submission | Callable[[], None] | None"
+type Item = "Submission | Callable[[], None] | None"
 T = TypeVar("T")
 
 

@@ -4,12 +4,10 @@
 * All waiting requests share one timer that checks the phase.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from oarlock.base.event_logging import log
 from oarlock.raft.state import Role
@@ -35,7 +33,7 @@ POLL_SECONDS: Final = 0.01
 ADMIN_DRAIN: Final = "admin"
 OWN_DRAIN: Final = "member"  # the owner of the drain with which an impaired member steps aside
 
-DrainStage: TypeAlias = Literal["none", "announced", "draining", "drained"]
+type DrainStage = Literal["none", "announced", "draining", "drained"]
 """See `wire.admin_models.Drain`."""
 
 

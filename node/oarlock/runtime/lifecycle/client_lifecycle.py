@@ -19,8 +19,6 @@ Details of safety rule 43 (client lifecycle):
 * A lock request that a drain ends keeps its queue entry. A watch's final notification follows rule 42 (watch progress).
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import Final
 

@@ -15,8 +15,6 @@ Details of safety rules 38 (copy isolation) and 39 (duplicate processes):
   there. This works even if the original runs an earlier release.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Transfers the leadership and finishes the pending writes of a member that is about to stop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 The steps only return what they have found. `Lifecycle` orders them, and changes the stage.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
@@ -102,7 +100,7 @@ class Opener:
             origin = await copy_detection.find_origin(parts, self._transport, summary.configurations)
             if origin is None and (scope := copy_detection.unbound_scope(parts, summary.configurations)) is not None:
                 await self._retry_until_space(lambda: parts.identity_writer.write(scope=scope))
-        except (Exception, asyncio.CancelledError):  # GeneratorExit is excluded: it occurs only after the loop stops.
+        except Exception, asyncio.CancelledError:  # GeneratorExit is excluded: it occurs only after the loop stops.
             recovered.close()
             raise
         if origin is None:

@@ -1,7 +1,5 @@
 """Defines `Lifecycle`, which moves a member through the stages of `participation.py`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine

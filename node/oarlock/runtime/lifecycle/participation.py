@@ -1,7 +1,5 @@
 """Defines the stages of a member's life, their transitions, and what the member reports in each. It does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from enum import StrEnum, auto

@@ -1,7 +1,5 @@
 """Defines the parts of a member that exist in every stage, and that do not depend on its driver."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Decides when a member defragments automatically. The functions are pure, and all sizes are in bytes."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from oarlock.runtime.state.disk_space import SLACK_BYTES

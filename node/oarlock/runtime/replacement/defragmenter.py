@@ -13,8 +13,6 @@ Details of safety rule 52 (defragmentation):
 * A custom state machine needs cluster version 3, or the replay would run its commands again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -13,8 +13,6 @@ Only the state is wrong, so the member keeps its log and the votes that it has c
 state or the complete new state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 

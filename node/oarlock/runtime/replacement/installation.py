@@ -14,8 +14,6 @@ Details of safety rule 18 (snapshot installation):
   (`compacted`) if that state lacks its history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path

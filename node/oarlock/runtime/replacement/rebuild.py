@@ -10,8 +10,6 @@ Details of safety rule 51 (damage never spreads):
   member deletes the damaged file only after the checkpoint record names the replacement.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

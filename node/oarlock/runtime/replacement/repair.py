@@ -21,8 +21,6 @@ Details of safety rule 51 (damage never spreads):
   as compacted, because clients resume after any other error.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
@@ -248,7 +246,7 @@ class StateRepair:
             await asyncio.sleep(TICK_SECONDS)
         try:
             await self._rebuild(partial(self._download_state, peer, meta), peer)
-        except (StateDamaged, SnapshotFetchFailed):
+        except StateDamaged, SnapshotFetchFailed:
             self._replica.outputs.send(WantState(own_id, peer, meta.index, is_rejected=True))
             raise
 

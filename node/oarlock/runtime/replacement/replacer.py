@@ -7,8 +7,6 @@ Invariants:
 * Whichever file is not in use at the end is closed and deleted, also after an error or a cancellation.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path
@@ -76,7 +74,7 @@ class Replacer:
                 await source.recorded(new)
                 unused = state.switch(new)
                 source.switched()
-        except (Exception, asyncio.CancelledError):  # GeneratorExit is excluded: it occurs only after the loop stops.
+        except Exception, asyncio.CancelledError:  # GeneratorExit is excluded: it occurs only after the loop stops.
             await self._discard(source, unused, path)
             raise
         await self._discard(source, unused, path)

@@ -14,8 +14,6 @@ Details of safety rule 36 (replicated permissions):
   Without proof, it is proposed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -11,8 +11,6 @@ Details of safety rule 34 (mixed versions):
   a new leader first applies an entry of its own term.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple

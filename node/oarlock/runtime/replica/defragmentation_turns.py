@@ -8,8 +8,6 @@ Details of safety rule 52 (defragmentation):
 * A requested run needs no turn. A leader grants turns even if its own runs are off.
 """
 
-from __future__ import annotations
-
 import math
 from enum import IntEnum
 

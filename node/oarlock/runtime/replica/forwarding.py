@@ -9,11 +9,8 @@ Invariants:
 * The leader sends one reply per forward, once the outcomes of all writes in the forward are known.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -149,7 +146,7 @@ class ForwardSlot:
         return ForwardReply(reply.server, reply.sender, reply.request, results)
 
 
-UnpackedCommand: TypeAlias = tuple[ForwardSlot, Command, bool, bool]  # waiter, command, `grows`, `is_leader_request`
+type UnpackedCommand = tuple[ForwardSlot, Command, bool, bool]  # waiter, command, `grows`, `is_leader_request`
 
 
 def unpack(message: Forward) -> list[UnpackedCommand]:

@@ -5,8 +5,6 @@ exception is the waiter of a write that another member forwarded. The outcome of
 a message instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

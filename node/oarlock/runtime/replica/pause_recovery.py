@@ -8,8 +8,6 @@ Invariants:
 * A follower starts that round only after its streams have had time to report that the peer has closed them.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from oarlock.raft.core import Core

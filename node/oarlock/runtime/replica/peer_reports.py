@@ -5,8 +5,6 @@ result. The leader keeps reports from at most `PEERS_REMEMBERED` peers, and drop
 (state hash comparison) and 33 (bounded resources).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -279,7 +277,7 @@ class PeerReports:
         return (message.sender, message.term) == (self._core.leader, self._core.term)
 
 
-def remember(table: dict[NodeId, T], peer: NodeId, value: T) -> None:
+def remember[T](table: dict[NodeId, T], peer: NodeId, value: T) -> None:
     """Stores the latest value for `peer`. If the table is full, evicts the peer that was updated least recently."""
     table.pop(peer, None)
     table[peer] = value

@@ -21,8 +21,6 @@ Details of safety rules 8 (write outcomes) and 32 (entry batching):
   that limit. It returns others unproposed, and their sender forwards them again for up to 3 s.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import chain

@@ -10,8 +10,6 @@ Invariants:
   loop.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Callable

@@ -6,8 +6,6 @@ the caller passes a waiter, which is an opaque object that identifies the reques
 in `IterationWork.results`, `rejections` or `readable`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from oarlock.cluster.versions import OLDEST_SERVED_VERSION

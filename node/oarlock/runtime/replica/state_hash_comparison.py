@@ -16,8 +16,6 @@ their state hashes to the leader, and only the leader compares them.
   records a hash at each checkpoint. In an idle cluster, every member also has a hash for the last log index.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence

@@ -1,9 +1,7 @@
 """Defines the values that pass between a `Replica` and its driver."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 from msgspec import Struct
 
@@ -12,7 +10,7 @@ from oarlock.peers.messages import PeerMessage
 from oarlock.raft.effects import Ready
 from oarlock.runtime.errors import RequestError
 
-Waiter: TypeAlias = Any
+type Waiter = Any
 """An opaque object that the replica returns to the driver with a request's outcome. It is a future, or a number in a
 test."""
 

@@ -9,8 +9,6 @@ Invariants:
 * The budget for requests shrinks while much of the capacity is in use, so that both fit into the member's memory.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Serves the linearizable reads that have been confirmed together, however many and however large they are."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Final

@@ -8,22 +8,20 @@ Invariants:
 * A group with cheap items goes before groups with expensive items, but no group starves.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Hashable
 from heapq import heappop, heappush, heapreplace
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final, TypeVar
 
 T = TypeVar("T")
 
-Flow: TypeAlias = tuple[Hashable, ...]
+type Flow = tuple[Hashable, ...]
 """No flow may be the beginning of another flow."""
 
 MIN_COST: Final = 1e-6  # Even free items take turns.
 
 
-class _Group(Generic[T]):
+class _Group[T]:
     __slots__ = ("active", "children", "clock", "count", "items", "last_cost", "order", "used")
 
     def __init__(self, used: float) -> None:
@@ -48,7 +46,7 @@ class _Group(Generic[T]):
                 del self.children[name]
 
 
-class FairQueue(Generic[T]):
+class FairQueue[T]:
     """After each `pop`, call `charge` with the cost of the item."""
 
     def __init__(self) -> None:

@@ -6,14 +6,12 @@ Invariants:
 * The names of callers and keys are for administrators and the member's log. They never appear in a metric.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from math import inf
 from time import perf_counter
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import asdict
@@ -33,7 +31,7 @@ KEPT_SLOW_REQUESTS: Final = 60
 _match_prefix: Final[Callable[[bytes], Any]] = re.compile(rb"/?(?:[^/]{0,64}+/){0,2}").match
 _match_first_segment: Final[Callable[[bytes], Any]] = re.compile(rb"/?(?:[^/]*+/)?").match
 
-RowKey: TypeAlias = tuple[Any, bytes | None]
+type RowKey = tuple[Any, bytes | None]
 """The caller's name and the first two segments of the key. None stands for those that have no row of their own."""
 
 

@@ -15,8 +15,6 @@ Details of safety rule 53 (fair sharing):
 * A request never waits for working memory while it holds some, so waiting cannot deadlock.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Callable, Hashable

@@ -14,8 +14,6 @@ Details of safety rule 53 (fair sharing):
   substitute, because it takes the GIL whenever the event loop calls LMDB.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -26,8 +26,6 @@ Details of safety rule 53 (fair sharing):
   while memory is plentiful; a burst waits instead of failing.
 """
 
-from __future__ import annotations
-
 import asyncio
 from math import inf
 from typing import Final

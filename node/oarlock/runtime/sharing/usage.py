@@ -1,7 +1,5 @@
 """Defines the record of what one request uses. It accompanies the request from its first byte to its response."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

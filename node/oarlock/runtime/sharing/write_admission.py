@@ -15,8 +15,6 @@ Details of safety rule 53 (fair sharing):
   sends one reply for a batch.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from itertools import count, takewhile

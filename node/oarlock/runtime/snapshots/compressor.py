@@ -14,8 +14,6 @@ Details of safety rule 19 (snapshot retention):
 * A compressed snapshot is never sent. If no other snapshot remains, the member takes a new one immediately.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -91,7 +89,7 @@ class Compressor:
             if self._is_fallback(meta):
                 await self._in_thread(compression.finish)
                 log.info("snapshot_compressed", index=meta.index)
-        except (Corrupt, UnreadableBlock):
+        except Corrupt, UnreadableBlock:
             # Verification is rate-limited. If it is skipped, the next compression requests it again.
             self._reverify(meta)
         except Exception as e:

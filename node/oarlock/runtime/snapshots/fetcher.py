@@ -10,8 +10,6 @@ Details of safety rules 18 (snapshot installation) and 19 (snapshot retention):
 * Each range request names the digest in `If-Match`, so parts of different snapshots are never mixed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -119,7 +117,7 @@ class Fetcher:
         try:
             await transfer(path, pace)
             await self._state.verify_copy(path, urgent=True)
-        except (StateDamaged, SyncFailed):
+        except StateDamaged, SyncFailed:
             await inventory.thread.run(store.discard_downloads)
             raise
         async with inventory.lock:

@@ -5,8 +5,6 @@ Invariants:
 * A snapshot leaves `metas` only once its removal is durable, so no snapshot outlives the log that follows it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor

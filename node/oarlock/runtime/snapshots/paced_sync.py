@@ -9,8 +9,6 @@ Details of safety rule 20 (snapshot scheduling):
   neither fills memory nor starves the log.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterable

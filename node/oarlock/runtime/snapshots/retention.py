@@ -17,8 +17,6 @@ Details of safety rule 47 (snapshot policy):
   log. Until then, it reports a failed snapshot.
 """
 
-from __future__ import annotations
-
 from oarlock.base.event_logging import log
 from oarlock.cluster.versions import OPTIONAL_SNAPSHOTS_SINCE
 from oarlock.machine.errors import StateOutOfSpace

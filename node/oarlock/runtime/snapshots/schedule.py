@@ -22,8 +22,6 @@ Details of safety rules 19 (snapshot retention) and 20 (snapshot scheduling):
   space for the log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, auto

@@ -13,8 +13,6 @@ Details of safety rule 19 (snapshot retention):
 * The newest snapshot's digest is checked 30 s after a start.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress

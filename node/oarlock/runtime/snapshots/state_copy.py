@@ -9,8 +9,6 @@ Invariants:
 * A copy that fails or is cancelled leaves no file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import socket

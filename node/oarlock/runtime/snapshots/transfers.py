@@ -12,8 +12,6 @@ Details of safety rule 19 (snapshot retention):
 * When a peer rejects a snapshot, the sender verifies its file, or it would keep offering a damaged one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager

@@ -20,8 +20,6 @@ Details of safety rules 5 (disk failures and full disks), 21 (state file reuse) 
   must continue from the checkpoint, and the state must have the recorded hash.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 The functions are pure. See safety rule 38 (copy isolation).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

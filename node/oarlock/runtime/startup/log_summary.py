@@ -4,8 +4,6 @@
 `peek_log_summary` writes nothing. See safety rules 37 (quorum recovery) and 38 (copy isolation).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

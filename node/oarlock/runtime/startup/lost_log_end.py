@@ -5,8 +5,6 @@ a state file that is ahead of the log proves the loss. A member of a larger clus
 gets the entries from its leader. See safety rule 3 (no silent truncation).
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from oarlock.base.unreadable_blocks import read_or_zeros

@@ -4,8 +4,6 @@ A marker is a log record that means "the log restarts at this snapshot". All fun
 See safety rules 2 (torn tail or corruption), 3 (no silent truncation) and 18 (snapshot installation).
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Sequence
 from functools import partial

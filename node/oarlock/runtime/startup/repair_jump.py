@@ -9,8 +9,6 @@ Invariants:
 * The snapshot has a new term, so it cannot match an entry that a learner received but this member lost in a crash.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial

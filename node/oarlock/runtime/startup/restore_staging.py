@@ -11,8 +11,6 @@ stored. At the next startup, the member publishes that state as its first snapsh
 running that startup code, so recovery from a crash needs no separate code path.
 """
 
-from __future__ import annotations
-
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.machine.interface import StateMachine
 from oarlock.machine.restore import RestoredState, restore
@@ -103,7 +101,7 @@ def pending_meta(directory: DataDirectory) -> SnapshotMeta | None:
         return None
     try:
         return decode_meta(read_file(directory.files, directory.path / _STAGING / META_FILE))
-    except (Corrupt, NewerFormat, FileNotFoundError):
+    except Corrupt, NewerFormat, FileNotFoundError:
         return None
 
 

@@ -15,8 +15,6 @@ Details of safety rule 21 (state file reuse):
   replay check.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import NamedTuple
 

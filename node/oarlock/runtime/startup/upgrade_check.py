@@ -5,8 +5,6 @@ directory, so a forgotten old member cannot keep an upgraded cluster from restar
 handshake refuses it later (`peers/releases.py`). See safety rule 34 (mixed versions).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 
@@ -43,7 +41,7 @@ async def check_upgrade(settings: NodeSettings, host: Host) -> None:
         if directory is None or directory.identity.cluster_id is None or directory.identity.release == __version__:
             return
         summary = await asyncio.to_thread(peek_log_summary, directory)
-    except (StorageError, OSError):
+    except StorageError, OSError:
         return
     peers = await _read_statuses(_peers_to_ask(directory.identity, settings, summary), settings, host)
     if why := explain_refusal(summary.cluster_version, peers, holds=settings.hold_cluster_version):

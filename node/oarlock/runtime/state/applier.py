@@ -21,8 +21,6 @@ Details of safety rules 5 (disk failures and full disks) and 27 (follower apply 
 * A job takes no further entries once it has 256 KiB, because a large transaction would enlarge the file.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

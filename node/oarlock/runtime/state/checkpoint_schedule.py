@@ -17,8 +17,6 @@ Details of safety rule 46 (checkpoints):
   it, and no delayed snapshot. The member takes a checkpoint when any condition ends, and when it stops.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 # LMDB does not count the pages that it writes, so these figures estimate them.

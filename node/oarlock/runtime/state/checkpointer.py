@@ -13,8 +13,6 @@ Details of safety rule 46 (checkpoints):
   switches, and deletes the old file, only after both copies name the new one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence

@@ -11,8 +11,6 @@ Details of safety rule 51 (damage never spreads):
 * The check can take minutes, which is why ordinary kills do not start it.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

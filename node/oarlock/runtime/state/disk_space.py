@@ -24,8 +24,6 @@ Details of safety rules 5 (disk failures and full disks) and 24 (non-blocking ap
   That budget is low, because history enlarges every snapshot and the state file.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import NamedTuple
 

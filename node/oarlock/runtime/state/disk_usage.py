@@ -10,8 +10,6 @@ Details of safety rule 51 (damage never spreads):
   member starts as `Corrupt` and can be replaced.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import NamedTuple, Protocol
 

@@ -10,8 +10,6 @@ Invariants:
 * One descriptor is used for all syncs of a file. The kernel may not report an earlier write error to a new descriptor.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import struct
@@ -222,7 +220,7 @@ def open_checkpoint(directory: DataDirectory, record: Checkpoint, machine: State
         if is_live_copy(directory, record):
             inspect(path, machine)
         environment = Environment.open(path, machine, pinned=True)
-    except (StateDamaged, NewerState, CannotApply):
+    except StateDamaged, NewerState, CannotApply:
         raise
     except (WrongState, lmdb.Error, msgspec.MsgspecError, struct.error, ValueError, LookupError) as error:
         raise StateDamaged(f"{record.file} cannot be opened: {error!r}") from error

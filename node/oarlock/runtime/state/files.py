@@ -1,7 +1,5 @@
 """Names, copies and deletes the files in a member's `state` directory. All functions block."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -9,8 +9,6 @@ A damaged member keeps voting and acknowledging entries. What else it does depen
     not repairable, unusable    It has no state that it may read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Literal
 

@@ -8,8 +8,6 @@ Invariants:
   of the rebuilt state.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

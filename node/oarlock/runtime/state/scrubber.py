@@ -23,8 +23,6 @@ Details of safety rule 51 (damage never spreads):
   own structure instead. The next check has normal priority, and a metric shows how long it is overdue.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -4,8 +4,6 @@ Any of the member's files can use the space of a released ballast, but so can an
 therefore allocated to the state file itself, which must grow by a few pages even to apply a delete.
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -5,8 +5,6 @@ Invariants:
 * Damage is attributed only to the file in which it was found, so an old reader cannot discredit the next file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -8,8 +8,6 @@ Invariants:
 * A write that fails its trial is not in the log, so its outcome is `not_applied`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Serves the reads of a batch after one read barrier and at one revision. Each read succeeds or fails on its own."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractContextManager
 from typing import Final, cast

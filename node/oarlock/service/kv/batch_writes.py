@@ -5,10 +5,8 @@ fingerprint therefore covers the request instead of the command, and the command
 of each rejected write. A retry then gets the results of the first attempt (safety rule 30, idempotency records).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
 from oarlock.cluster.versions import WRITE_BATCHES_SINCE
@@ -50,7 +48,7 @@ _NOT_FOUND, _REJECTED = int(Status.NOT_FOUND), int(Status.REJECTED)
 _NO_SPACE: Final = "out_of_space"
 
 
-WriteResult: TypeAlias = PutResult | DeleteResult | IncrementResult | RequestError
+type WriteResult = PutResult | DeleteResult | IncrementResult | RequestError
 
 
 class BatchWrites:
@@ -82,7 +80,9 @@ class BatchWrites:
             result = await self._propose(context, writes, commands, identity)
         if result is None:
             return self._node.revision, (error for error in commands if isinstance(error, RequestError))
-        return result.revision, map(_recorded_result, writes, commands, unpack_results(check_ok(result).body))
+        return result.revision, map(
+            _recorded_result, writes, commands, unpack_results(check_ok(result).body), strict=False
+        )
 
     async def _commands(
         self, context: RequestContext, writes: Sequence[Write | RequestError]

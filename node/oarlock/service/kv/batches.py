@@ -6,12 +6,10 @@ record (see `batch_writes.py`). A retry across the activation must use the same 
 * After the activation, a member therefore knows all their records. If it finds one, it keeps using separate commands.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from hashlib import blake2b
-from typing import Final, TypeAlias, cast
+from typing import Final, cast
 
 from oarlock.cluster.versions import WRITE_BATCHES_SINCE
 from oarlock.kv import encode_delete, encode_put
@@ -36,8 +34,8 @@ from oarlock.service.types import BatchDelete, BatchPut, DeleteResult, PutResult
 WRITE_BYTES: Final = 3 << 10  # the memory of the task for one separate command
 STEP_WRITES: Final = 64
 
-_Write: TypeAlias = BatchPut | BatchDelete
-OperationResult: TypeAlias = PutResult | DeleteResult | RequestError | DeadlineExceeded
+type _Write = BatchPut | BatchDelete
+type OperationResult = PutResult | DeleteResult | RequestError | DeadlineExceeded
 
 
 class Batches:

@@ -4,8 +4,6 @@ A summary shows only what the caller could also read key by key. A read does onl
 loop iteration, as safety rule 25 (short read transactions) requires.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from copy import copy
 from itertools import cycle

@@ -3,8 +3,6 @@
 A candidate campaigns with `Locks.acquire`, and resigns with `Locks.release`.
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 from oarlock.kv.commands import Hold, encode, result_number

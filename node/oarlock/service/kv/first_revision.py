@@ -9,8 +9,6 @@ from a checkpoint, which may be older than the revisions that it had already rep
 catch up before it serves these clients.
 """
 
-from __future__ import annotations
-
 from oarlock.kv.commands import Begin, encode
 from oarlock.service.consensus import Consensus
 from oarlock.service.errors import check_ok

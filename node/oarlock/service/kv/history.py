@@ -1,7 +1,5 @@
 """Compacts the store's history, and computes the hash of the store at a revision."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -9,8 +9,6 @@ transactions). The transaction must not stay open across an `await`, because the
 meantime and thereby replace the state.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from oarlock import kv

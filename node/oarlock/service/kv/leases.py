@@ -1,7 +1,5 @@
 """Grants, renews, revokes and describes leases. The leader tracks their deadlines (safety rule 29, lease timing)."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from functools import partial
 from typing import Final, TypeVar

@@ -15,8 +15,6 @@
 See `kv/leases/leases.py` for how the queues are stored.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Hashable, Iterator
@@ -258,7 +256,7 @@ class Locks:
                 if await self._consensus.has_new_permissions(caller, result):
                     continue
                 break
-            except (RequestError, DeadlineExceeded):  # The command is idempotent, so an unknown outcome is harmless.
+            except RequestError, DeadlineExceeded:  # The command is idempotent, so an unknown outcome is harmless.
                 if not request.outlasts_outages:
                     raise
             if (error := self._node.clients.rejection(Kind.STREAM)) is not None:

@@ -1,7 +1,5 @@
 """Finds how long keys that have their own TTL will still live. Only the leader knows that (safety rule 29)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Final, NamedTuple

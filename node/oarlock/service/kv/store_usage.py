@@ -4,8 +4,6 @@ The scan pins no revision, so it has no time limit, and neither delays a compact
 each key is counted as it is when the scan reaches it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ The client makes the plan and sends the old values itself. A command that copied
 gigabytes for one small log entry, which would defeat the space reserve (safety rule 55, undo).
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from typing import Final, NamedTuple
 

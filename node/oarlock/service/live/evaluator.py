@@ -11,8 +11,6 @@ Invariants:
   then evaluated more often than necessary.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable
 from functools import partial
 from typing import Any, Final, NamedTuple, cast

@@ -14,8 +14,6 @@ heartbeats. A subscription also ends if its client's token expires, its client s
 leader for too long.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from functools import partial

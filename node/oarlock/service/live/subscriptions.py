@@ -1,7 +1,5 @@
 """Defines the types for live queries: results, subscribers, subscriptions and shared queries."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable

@@ -6,11 +6,9 @@ the leader notifies this member. The member then submits the command again. Each
 caller's token is checked for each attempt.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeVar
 
 from oarlock.codec import InvalidArguments
 from oarlock.machine import Result, Status
@@ -52,8 +50,8 @@ If this attempt raises NotYet, the leader stores that result under the idempoten
 delayed and reaches the leader afterward, it gets the stored result instead of being executed.
 """
 
-Attempt: TypeAlias = Callable[[Wait | None], Awaitable[Result]]
-Sleep: TypeAlias = Callable[[asyncio.Future[None], float], Awaitable[bool]]
+type Attempt = Callable[[Wait | None], Awaitable[Result]]
+type Sleep = Callable[[asyncio.Future[None], float], Awaitable[bool]]
 """A function that waits for a future, up to a deadline on the event loop's clock. It returns whether the future is
 done."""
 

@@ -1,7 +1,5 @@
 """Gives the queries of one batch their views of the state, for use in a query thread."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

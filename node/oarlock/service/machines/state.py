@@ -4,8 +4,6 @@ Other callers can read the state only through the queries that their token allow
 within one iteration of the event loop, as safety rule 25 (short read transactions) requires.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

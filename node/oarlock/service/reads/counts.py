@@ -6,8 +6,6 @@ earlier page, and subtracts the keys between the starts of the two pages. This i
 revision never changes.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from oarlock.kv import MAX_KEY_BYTES

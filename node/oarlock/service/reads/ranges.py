@@ -1,7 +1,5 @@
 """Starts range reads, and manages the resources that are shared by all range reads on a member."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

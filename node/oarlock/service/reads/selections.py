@@ -6,8 +6,6 @@ values one page at a time, as the pages are requested. Only a selection that sor
 too.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from typing import NamedTuple
 

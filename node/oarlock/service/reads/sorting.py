@@ -5,13 +5,11 @@ stable, so items with equal fields stay in key order. If the read has a limit of
 kept in memory.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import AsyncIterator, Sequence
 from itertools import islice
 from operator import attrgetter
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple
 
 from oarlock.kv import KeyValue
 from oarlock.runtime.sharing.memory import out_of_memory
@@ -20,7 +18,7 @@ from oarlock.service.reads.views import STEP_BYTES, STEP_KEYS, PinnedReader, siz
 
 MAX_SORTED_BYTES: Final = 64 << 20  # for one request
 
-SortField: TypeAlias = Literal["key", "version", "create_revision", "mod_revision", "value"]
+type SortField = Literal["key", "version", "create_revision", "mod_revision", "value"]
 
 
 class Order(NamedTuple):

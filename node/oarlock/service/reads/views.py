@@ -9,8 +9,6 @@ Invariants:
   fair sharing). After such a wait, it asks only for the memory of its next page.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractContextManager
 from operator import attrgetter

@@ -10,8 +10,6 @@ second step checks whether two writes of a contested key can both run. It repres
 masks, with one bit for each contested key.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Sequence

@@ -6,10 +6,7 @@ proposal, so all members apply commands as they always have. A revert needs no c
 that has a lease.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
-from typing import TypeAlias
 
 from oarlock.kv.commands import DeleteRange, RangePut, RevokeLease, queue_key
 from oarlock.kv.key_ranges import upper_bound
@@ -21,7 +18,7 @@ from oarlock.service.errors import invalid_argument
 from oarlock.service.txn.plans import TxnRequest, TxnStep, WithPrevious
 from oarlock.service.types import Fence
 
-_Write: TypeAlias = RangePut | DeleteRange | RevokeLease
+type _Write = RangePut | DeleteRange | RevokeLease
 
 
 async def check_keeps_lock(

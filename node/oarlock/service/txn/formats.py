@@ -4,8 +4,6 @@
 with an idempotency key is recognized by the hash of its command. See safety rule 34 (mixed versions).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 

@@ -3,11 +3,9 @@
 The checks cover both branches of every nested transaction, because the outcome of the comparisons is not known yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from oarlock.kv import MAX_KEY_BYTES
 from oarlock.kv.commands import DeleteRange, RangeCompare, RangePut, RangeStep, RangeTxn, Readable
@@ -34,7 +32,7 @@ class TxnRequest(NamedTuple):
     otherwise: Sequence[TxnStep] = ()
 
 
-TxnStep: TypeAlias = RangePut | DeleteRange | WithPrevious | RangeQuery | TxnRequest
+type TxnStep = RangePut | DeleteRange | WithPrevious | RangeQuery | TxnRequest
 
 
 @dataclass(slots=True)

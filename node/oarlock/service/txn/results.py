@@ -5,10 +5,8 @@ read step, the decoded result specifies the point in history at which to read. T
 earlier changes, but not its later changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from oarlock.kv.commands import DeleteRange, RangePut
 from oarlock.service.long_operations import STEP_ITEMS, Steps
@@ -48,7 +46,7 @@ class BranchDone(NamedTuple):
     steps: list[StepDone]
 
 
-StepDone: TypeAlias = PutDone | DeleteDone | QueryDone | BranchDone
+type StepDone = PutDone | DeleteDone | QueryDone | BranchDone
 
 
 class HistoryRead(NamedTuple):

@@ -11,8 +11,6 @@ Invariants:
   `unknown` (safety rule 8, write outcomes).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
@@ -227,13 +225,13 @@ async def _comparisons_hold(view: View, compares: list[RangeCompare], log_format
     return exists or all(map(holds_for_absent, compares))
 
 
-def _finish_put(respond: Callable[[int], T], result: Result) -> T:
+def _finish_put[T](respond: Callable[[int], T], result: Result) -> T:
     if result.status not in _SUCCESSES:
         raise error_for(result)
     return respond(result.revision)
 
 
-def _finish_txn(respond: Callable[[Sequence[int], int], T], result: Result) -> T:
+def _finish_txn[T](respond: Callable[[Sequence[int], int], T], result: Result) -> T:
     return respond(numbers_of(_check_status(result).body), result.revision)
 
 

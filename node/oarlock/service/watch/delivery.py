@@ -8,8 +8,6 @@ Each watcher has its own position in history, and every event comes from the sto
 There is therefore no gap between history and live events, and no stream waits for another stream.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import count
 from weakref import WeakValueDictionary

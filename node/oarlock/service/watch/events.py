@@ -1,7 +1,5 @@
 """Defines the events that the watch hub delivers, and the interface through which a protocol receives them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator, Sequence

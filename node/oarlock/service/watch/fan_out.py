@@ -8,8 +8,6 @@ Invariants:
 * A notification never overtakes an earlier notification of its topic, because the watcher would then skip a match.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import Final

@@ -4,8 +4,6 @@ A feed only records matches and notifies their watchers. It never waits until th
 slow client nor a large number of watchers can hold it back.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -44,7 +42,7 @@ class LiveFeed(Worker):
             try:
                 if not (yield from matcher.advance(end, segment)):
                     yield from self._skip_to(history.oldest_complete_revision(self.runner.reader.trees) - 1, segment)
-            except (DamagedState, MemoryError):
+            except DamagedState, MemoryError:
                 yield from self._skip_to(end, segment)
             except DAMAGE_ERRORS as error:
                 self._node.environment.on_damage(error)

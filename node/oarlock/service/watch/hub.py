@@ -3,8 +3,6 @@
 The hub serves the watches of every protocol. `delivery.py` sends their events.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

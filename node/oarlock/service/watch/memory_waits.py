@@ -8,8 +8,6 @@ Invariants:
 * A wait ends after MAX_WAIT_SECONDS, because other requests may keep the memory indefinitely.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 Events and batches come from a cache, so that all watchers share their encodings.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from typing import Final

@@ -13,8 +13,6 @@ Details of safety rule 42 (watch progress):
   stream must wait for its client, the request gets no response, and the client asks again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Generator

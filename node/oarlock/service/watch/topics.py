@@ -6,8 +6,6 @@ Invariants:
   at any time, because they can be found in the store's history again (safety rule 33, bounded resources).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Generator, Iterator, Sequence
 from typing import Final

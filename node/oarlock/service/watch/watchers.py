@@ -1,7 +1,5 @@
 """Defines watchers, their filters and states, and the topics that hold them."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from dataclasses import dataclass
 from enum import Enum, auto

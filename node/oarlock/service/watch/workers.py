@@ -4,13 +4,11 @@ A worker's job is a generator that yields wherever it may be interrupted. Each s
 rule 25, short read transactions), so watchers can close and history can be compacted at every `yield`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from oarlock.machine import Environment
 from oarlock.machine.errors import ReaderUnavailable
@@ -20,7 +18,7 @@ from oarlock.runtime.sharing.fair_queue import FairQueue, Flow
 from oarlock.runtime.sharing.scheduler import STEP_SECONDS
 from oarlock.service.watch.events import HistoryReader
 
-Job: TypeAlias = Iterator[bool | None]
+type Job = Iterator[bool | None]
 SUSPEND: Final = True  # A job that yields this value continues only after `Runner.submit`.
 
 MATCHING: Final[Flow] = ("matching",)  # As a kind of its own, the live feed gets as much time as applying.

@@ -4,8 +4,6 @@ Nothing is appended to the Raft log unless every step succeeds, so a failed acti
 version.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Mapping
 from typing import Any

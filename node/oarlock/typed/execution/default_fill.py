@@ -11,8 +11,6 @@ the row would generate a different value. Generated defaults are therefore writt
 itself.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Final
 

@@ -13,8 +13,6 @@ Details of safety rule 40 (execution on the leader):
   without executing it, because its discarded changes would cause conflicts. A wrong early check is a conflict.
 """
 
-from __future__ import annotations
-
 import decimal
 import itertools
 from collections import deque

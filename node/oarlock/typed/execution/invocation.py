@@ -4,8 +4,6 @@
 * Each command gets a new instance of the class, so it cannot see anything that an earlier command left in memory.
 """
 
-from __future__ import annotations
-
 import decimal
 from collections.abc import Callable
 from typing import Any
@@ -171,7 +169,7 @@ def _convert_and_encode(
                 cell.value = _as_declared(cell.value, field.codec.encode, field.codec.decode)
         result = _as_declared(result, signature.encode_result, signature.decode_result)
         encoded = signature.encode_result(result), rows.changes()
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         raise CannotStore(str(error)) from error
     if call.name not in active.converted:
         active.converted.add(call.name)

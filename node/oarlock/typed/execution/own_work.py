@@ -14,8 +14,6 @@ Details of safety rule 41 (timers and waiting commands):
   which would otherwise starve.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 The data is deleted atomically and not in the background, so the next version can reuse a name without reviving values.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import msgspec

@@ -4,8 +4,6 @@ A normal round fires the due timers and then executes the clients' commands. A r
 nothing else. A round changes nothing outside its `RoundRunner`, so it can be abandoned at any point.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ command, so its own changes are valid only if that command takes effect. Each ex
 preceding execution, which members check before they apply the changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from oarlock.machine.command import Command, Status

@@ -4,8 +4,6 @@ The leader executes them like the commands of a class, so the log holds only the
 their names are not identifiers, so `/v1/commands` cannot reach them. One call handles at most one batch of timers.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct
@@ -74,7 +72,7 @@ def run_timer_command(call: Call, encoded: bytes, source: RowSource, index: int,
     batch = _Batch(source, index, time_ms)
     try:
         handled = call.signature.run(batch, call.signature.decode(encoded))
-    except (InvalidArguments, OverflowError):
+    except InvalidArguments, OverflowError:
         return Outcome(Status.INVALID, b"", [])
     return Outcome(Status.OK, call.signature.encode_result(handled), batch.changes)
 

@@ -7,8 +7,6 @@ other waiters saw, they keep waiting. For example, if the first waiter takes the
 empty again, so no other waiter is woken.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field

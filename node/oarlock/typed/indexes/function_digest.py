@@ -6,8 +6,6 @@ the attributes that this code names, so adding a field or an Enum member does no
 and the names of the user's modules are not covered. A different Python version usually gives a different digest.
 """
 
-from __future__ import annotations
-
 import dis
 import enum
 import functools

@@ -4,14 +4,12 @@ An index has one entry for each indexed row. The entry is a row with the key
 `!index:<name> 0x00 <encoded index key> <encoded table key>` and a placeholder value.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import json
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Generic, Self, TypeVar
 
 from oarlock.errors import Rejected
 from oarlock.typed.errors import IndexMismatch, VersionNotActive
@@ -25,13 +23,8 @@ from oarlock.typed.rows.buffer import ABSENT, RAW, Rows
 from oarlock.typed.rows.source import Changes, table_of
 from oarlock.typed.tables import Prefix, TableField, format_type, keys_between, range_of
 
-if TYPE_CHECKING:
-    import typing_extensions
-
-    K = typing_extensions.TypeVar("K", default=Any)
-    V = typing_extensions.TypeVar("V", default=Any)
-else:
-    K, V = TypeVar("K"), TypeVar("V")
+K = TypeVar("K", default=Any)
+V = TypeVar("V", default=Any)
 
 ENTRY_VALUE: Final = b"\xc0"
 MAX_ENTRY_BYTES: Final = 1970  # LMDB's limit is 1,978.

@@ -14,8 +14,6 @@ Details of safety rule 40 (execution on the leader):
   has checked the whole index. A member with a different digest keeps checking.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ The type comes from the return annotation. A lambda has none, so its bytecode is
 values. Any part that is not understood has the type `Any`.
 """
 
-from __future__ import annotations
-
 import dis
 import functools
 import operator

@@ -5,8 +5,6 @@ or when the command ends. If that row has moved into a range that was read, the 
 unknown, so the command must fail.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from dataclasses import dataclass, field
 

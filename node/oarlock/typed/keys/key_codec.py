@@ -19,8 +19,6 @@ holds for "a" and "a\\0". The remaining bytes of the longer encoding start with 
 byte of any key. As a result, tuples sort correctly. For example, `(1.5,)` sorts after `(1, x)` for any `x`.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 import types

@@ -4,8 +4,6 @@ The check compares encodings instead of classes. The value of an Enum member is 
 numbers are interchangeable.
 """
 
-from __future__ import annotations
-
 import enum
 import types
 import typing

@@ -1,7 +1,5 @@
 """Defines the object that commands and migrations from before cluster version 3 see as `self.context`."""
 
-from __future__ import annotations
-
 from oarlock.typed.command_context import Context, Scheduler
 
 

@@ -1,7 +1,5 @@
 """Migrates the state to a later version of a class. All calls to `migrate` together form one atomic change."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -5,8 +5,6 @@ a follower apply commands from different call sites. If a member is embedded, th
 frames.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable
@@ -18,7 +16,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-def with_equal_frames(function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+def with_equal_frames[**P, R](function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
     limit = sys.getrecursionlimit()
     sys.setrecursionlimit(_depth() + FRAMES)
     try:

@@ -10,8 +10,6 @@ Invariants:
 * Each command gets a new instance of the class, so it cannot see anything that an earlier command left in memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -6,8 +6,6 @@ next start, the member pauses before it replays that command. During the pause, 
 administrator how to skip the command.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 import time
@@ -38,7 +36,7 @@ def _read_hold_reason(record_file: Path, machine: RuntimeState) -> str:
     try:
         record = json.loads(record_file.read_text())
         command, index = str(record["command"]), int(record["index"])
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return ""
     if index in machine.skip:
         return ""

@@ -7,8 +7,6 @@ Invariants:
   as if the row did not exist.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Final, Protocol
 

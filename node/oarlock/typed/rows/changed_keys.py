@@ -1,7 +1,5 @@
 """Collects the keys that one transaction writes, so that live queries can find out whether they are affected."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from oarlock.typed.rows.source import table_of

@@ -1,7 +1,5 @@
 """Computes the state's digest by adding up the digests of all rows."""
 
-from __future__ import annotations
-
 from hashlib import blake2b
 
 DIGEST_BYTES = 16

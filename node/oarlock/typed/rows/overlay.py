@@ -1,7 +1,5 @@
 """Provides a view that combines a `RowSource` with changes that have not been stored yet."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Callable
 

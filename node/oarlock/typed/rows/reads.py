@@ -1,11 +1,9 @@
 """Records the reads of a command or query, so that it is run again only when the data that it read has changed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import IntEnum
 from itertools import accumulate
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from oarlock.typed.keys.key_codec import after
 from oarlock.typed.rows.source import RowSource, end_of_table, table_of
@@ -20,7 +18,7 @@ SPAN_BYTES: Final = 700  # the memory for recording and indexing one read, witho
 SMALL_READ_SET_BYTES: Final = 2048  # Each query or command may record this much, even if the total is at its limit.
 SUMMARY_KEY_BYTES: Final = 32
 
-Span: TypeAlias = tuple[bytes, bytes]
+type Span = tuple[bytes, bytes]
 """A range of keys, as a pair of an inclusive start and an exclusive end."""
 
 

@@ -1,13 +1,11 @@
 """Defines `RowSource`, the interface through which all rows are read, and the type of a change to a row."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
-Change: TypeAlias = tuple[bytes, bytes | None, bytes | None]
+type Change = tuple[bytes, bytes | None, bytes | None]
 """The key, the old bytes and the new bytes of a changed row. None means that the row does not exist."""
-Changes: TypeAlias = list[Change]
+type Changes = list[Change]
 
 INTERNAL: Final = b"!"  # the first byte of the keys that users cannot read
 FAILED_TIMERS: Final = b"!failed-timer\0"  # The summary of the state includes the length of this table.

@@ -1,11 +1,9 @@
 """Finds the live queries or waiting commands that depend on a changed key, without scanning all of them."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Hashable, Iterable
 from operator import itemgetter
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 from oarlock.typed.rows.reads import Span
 
@@ -14,7 +12,7 @@ T = TypeVar("T", bound=Hashable)
 _LOW = itemgetter(0)
 
 
-class SpanIndex(Generic[T]):
+class SpanIndex[T: Hashable]:
     """Stores items under spans (ranges of keys), and finds the items whose span contains a given key.
 
     The order of the results is deterministic. Items are returned in the order of the keys that matched them, so the

@@ -1,7 +1,5 @@
 """Reads and writes the rows in an LMDB transaction, and maintains their digest and the row count of each table."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from typing import Final

@@ -11,8 +11,6 @@ A comparison takes time in proportion to the number of elements. Large attribute
 compared only for the first call of each command or query, and then for a sample of its calls.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 import types

@@ -7,8 +7,6 @@ A snapshot enters containers, records and the instances of the application's own
 other objects, such as loggers, compiled patterns, locks and clients, whose internal state may change freely.
 """
 
-from __future__ import annotations
-
 import copy
 import enum
 import functools

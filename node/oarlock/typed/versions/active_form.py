@@ -10,8 +10,6 @@ Details of safety rule 34 (mixed versions):
   version updates the digests with a `MACHINE` entry that changes no rows.
 """
 
-from __future__ import annotations
-
 from oarlock.codec import Arguments, Generated, Misfit
 from oarlock.codec.evolution.assignments import Assignments
 from oarlock.typed.calls import Call

@@ -6,8 +6,6 @@ accept or store anything that the older class would drop or fail to read. A call
 retryable error. `active_form.py` converts everything else to the active version's form.
 """
 
-from __future__ import annotations
-
 import copy
 import decimal
 import json

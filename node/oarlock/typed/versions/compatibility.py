@@ -19,8 +19,6 @@ cluster version 3 or later, it also has these kinds of entries:
   index, and before it writes to the index's table.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final, Literal
 

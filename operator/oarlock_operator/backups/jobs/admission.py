@@ -4,8 +4,6 @@ OpenShift rejects fixed user IDs and assigns its own. A LimitRange may reject th
 sets no resources, the LimitRange supplies its own defaults. The user's own settings are never changed.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator
 

@@ -11,8 +11,6 @@ Each Job runs one Pod with the operator's image and without any Kubernetes permi
   new Job then finds the backup that is already stored.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from typing import Any

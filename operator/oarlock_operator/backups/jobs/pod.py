@@ -3,8 +3,6 @@
 The Pods run the operator's image without any Kubernetes permissions. Functions that take a Pod change it in place.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any
 

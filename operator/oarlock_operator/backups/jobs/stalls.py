@@ -1,7 +1,5 @@
 """Explains why a backup, deletion or restore Job is not running. This module is pure."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from ...status.conditions import ConditionValue

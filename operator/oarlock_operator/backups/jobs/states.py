@@ -5,8 +5,6 @@
   injected sidecar can keep it running.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta

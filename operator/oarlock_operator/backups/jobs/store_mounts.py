@@ -3,8 +3,6 @@
 This module is pure. The operator's Jobs and `kubectl raft backups` both use it.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from ...api.destination import Destination

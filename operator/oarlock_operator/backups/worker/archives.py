@@ -1,7 +1,5 @@
 """Reads an archive with `oarlock archive`, for a restore or for its rehearsal."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs the `oarlock` command in a Job's Pod."""
 
-from __future__ import annotations
-
 import json
 import signal
 from collections.abc import Iterable, Mapping
@@ -28,5 +26,5 @@ def _parse_error(stderr: bytes) -> str:
     last = child_process.last_line(stderr) or "no reason given"
     try:
         return str(json.loads(last)["detail"])
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         return last

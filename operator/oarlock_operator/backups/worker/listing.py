@@ -1,7 +1,5 @@
 """Lists every backup under a location, at any depth. It reads the manifests, but does not download snapshots."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Mapping

@@ -9,8 +9,6 @@
   existing backup instead of taking a new one, provided that the snapshot is intact.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib
@@ -272,5 +270,5 @@ async def _wait_for_index(members: MemberClient, endpoint: Endpoint, index: int)
             while (await members.status(endpoint)).applied_index < index:  # noqa: ASYNC110  # It polls another process.
                 await asyncio.sleep(0.2)
             return True
-    except (MemberError, TimeoutError):
+    except MemberError, TimeoutError:
         return False

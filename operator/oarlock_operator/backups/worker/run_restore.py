@@ -6,8 +6,6 @@ Before it runs the command, the Job checks that the file matches the manifest an
 node ID. If there is no manifest, the file is verified with its embedded checksums.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import tempfile

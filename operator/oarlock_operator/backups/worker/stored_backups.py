@@ -5,8 +5,6 @@
 * The manifest identifies the owner. Until the manifest exists, a tag in the snapshot's file name identifies the owner.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import re

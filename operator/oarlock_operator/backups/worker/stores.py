@@ -1,7 +1,5 @@
 """Opens the store that the `destination` of a custom resource describes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -5,8 +5,6 @@
 * The checks run in a child process, so that the Job can stop them at any time, and survives if they crash.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

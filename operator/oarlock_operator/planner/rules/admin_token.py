@@ -11,8 +11,6 @@ Kubernetes takes up to two minutes to update the token files in a Pod. The membe
 have not joined the cluster yet, but not those that `diagnosis/rotation.py` skips.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from oarlock.cluster.token import token_id

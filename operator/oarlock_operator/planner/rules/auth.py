@@ -20,8 +20,6 @@ Details of safety rule 36 (replicated permissions):
   `spec.auth.enabled` is false.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from oarlock.cluster.versions import OPT_OUT_SINCE
@@ -123,7 +121,7 @@ def has_same_permissions(user: User, token_info: TokenModel) -> bool:
     desired = (user.spec.read, user.spec.write, user.spec.lock, user.spec.call)
     granted = (token_info.read, token_info.write, token_info.lock, token_info.call)
     has_extras = token_info.admin or token_info.expires_at or token_info.roles
-    return not has_extras and all(map(lambda a, b: set(a) == set(b), desired, granted))
+    return not has_extras and all(map(lambda a, b: set(a) == set(b), desired, granted, strict=False))
 
 
 def list_accepted_users(cluster: Cluster, access: ObservedAuth) -> list[User]:

@@ -27,8 +27,6 @@ Details of safety rule 16 (cluster ID binding):
   no PVC of an earlier RaftCluster remains.
 """
 
-from __future__ import annotations
-
 from oarlock.cluster.releases import is_before_previous_release, is_previous_release
 from oarlock.version import __version__
 from oarlock.wire.admin_models import State

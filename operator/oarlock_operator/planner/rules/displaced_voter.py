@@ -8,8 +8,6 @@ A voter with a network disk may also lose its Node while a waiting learner (see 
 Node. The operator then removes the learner's Pod, and keeps its PVC.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import product
 

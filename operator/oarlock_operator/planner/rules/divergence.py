@@ -3,8 +3,6 @@
 Earlier rules still replace a member if it is proven lost, or if a user has named it in the replace annotation.
 """
 
-from __future__ import annotations
-
 from oarlock.cluster.transfer_reasons import TransferReason
 
 from ... import names

@@ -21,8 +21,6 @@ Details of safety rule 37 (quorum recovery):
   gone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from oarlock.cluster.quorum_size import quorum

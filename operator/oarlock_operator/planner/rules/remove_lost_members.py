@@ -5,8 +5,6 @@ not reduce fault tolerance. For example, a cluster with 2 of 3 voters alive tole
 does a cluster with 2 of 2. Members are removed one at a time, and only while the remaining members form a quorum.
 """
 
-from __future__ import annotations
-
 from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.wire.admin_models import State
 

@@ -6,8 +6,6 @@ StatefulSet's replica count. The Pods of the removed members are deleted only th
 name has the form `<cluster>-<ordinal>`.
 """
 
-from __future__ import annotations
-
 from oarlock.cluster.transfer_reasons import TransferReason
 
 from ...diagnosis.diagnose import Diagnosis, choose_transfer_target

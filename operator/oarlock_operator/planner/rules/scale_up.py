@@ -15,8 +15,6 @@ Details of safety rule 60 (operations beside a fault):
   proceed after one of them had a fault. Both conditions outlast the withdrawal, so the Pods do not come and go.
 """
 
-from __future__ import annotations
-
 from oarlock.cluster.quorum_size import quorum
 from oarlock.wire.admin_models import MemberModel, State
 

@@ -6,8 +6,6 @@ Members take snapshots automatically as their logs grow. This rule requests addi
 after a number of log entries, or when a user asks for them.
 """
 
-from __future__ import annotations
-
 from oarlock.wire.admin_models import Role, StatusResponse
 
 from ...api.status import LastSnapshot

@@ -6,8 +6,6 @@ lost disks take over. They replace the removed member's PVC, and add a new membe
 A member with a fault goes last, unless the quorum needs the others, because its replacement may never become a voter.
 """
 
-from __future__ import annotations
-
 from oarlock.cluster.transfer_reasons import TransferReason
 
 from ...diagnosis.diagnose import Diagnosis, choose_transfer_target

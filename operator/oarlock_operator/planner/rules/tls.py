@@ -4,8 +4,6 @@ URLs never change during a rolling update. Otherwise a rollback could return to 
 new URLs.
 """
 
-from __future__ import annotations
-
 from oarlock.wire.admin_models import MemberModel
 
 from ... import names

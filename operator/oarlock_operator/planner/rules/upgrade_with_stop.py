@@ -15,8 +15,6 @@ Details of safety rule 34 (mixed versions):
 * If a rolling update gives an old release to a member of a newer cluster, that update is rolled back.
 """
 
-from __future__ import annotations
-
 import json
 
 from oarlock.cluster.releases import PREVIOUS_RELEASE

@@ -24,8 +24,6 @@ Details of safety rule 61 (requested replacements):
   different volume, so it can neither vote nor damage any data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from oarlock.cluster.quorum_size import quorum

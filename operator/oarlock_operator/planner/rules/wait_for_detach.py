@@ -5,8 +5,6 @@ that the others recorded. A recovery solves this by creating a new cluster from 
 other logs.
 """
 
-from __future__ import annotations
-
 from ...diagnosis.copies import list_foreign_pods
 from ...diagnosis.diagnose import Diagnosis
 from ...state.observed import ObservedState

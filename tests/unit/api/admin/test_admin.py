@@ -1,7 +1,5 @@
 """The admin contract over HTTP, against one real member: bootstrap, membership, transfer, barrier, snapshot, reset."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

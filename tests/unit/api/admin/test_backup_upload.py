@@ -1,7 +1,5 @@
 """An Idle member takes a backup over its admin port, and begins a cluster with it (rules 16 and 35)."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import hashlib

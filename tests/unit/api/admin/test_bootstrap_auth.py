@@ -1,7 +1,5 @@
 """A bootstrap or a restore enables authentication from the start, or records the opt-out (rule 36)."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import hashlib

@@ -1,7 +1,5 @@
 """The routes that show and clear the alarm of a repair. See safety rule 51 (damage never spreads)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

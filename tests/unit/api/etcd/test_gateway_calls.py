@@ -1,7 +1,5 @@
 """Checks the gateway's implementation of `Call` over real connections. Each test acts as the procedure."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

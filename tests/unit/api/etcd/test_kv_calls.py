@@ -1,7 +1,5 @@
 """Tests the KV service under compaction, lost pins, slow clients and memory limits, in an exact order of events."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks the limits of the Snapshot method on a member in this process."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the requests and responses of etcd's Watch service on a member in this process."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import hashlib

@@ -1,7 +1,5 @@
 """Drives the real HTTP protocol class through a fake transport."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

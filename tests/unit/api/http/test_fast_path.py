@@ -1,7 +1,5 @@
 """A PUT without a task says, byte for byte, what the usual way says; and it never holds up who stands below it."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

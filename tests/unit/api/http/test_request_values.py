@@ -1,7 +1,5 @@
 """What is taken apart before anything is proposed: every refusal is a 400 (or 413) with a sentence."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the `reads` and `writes` of `/v1/batch`, the idempotency records of its `operations`, and `/v1/increment`."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Tests the summaries of the store: `/v1/browse`, `/v1/history` and `GET /v1/locks`."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import itertools

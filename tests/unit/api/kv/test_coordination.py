@@ -1,7 +1,5 @@
 """Leases, transactions, locks and elections over HTTP: docs/reference/http-api.md, line by line."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from collections.abc import AsyncIterator

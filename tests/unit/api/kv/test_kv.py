@@ -1,7 +1,5 @@
 """One key over HTTP, against a real member of one: what a client of /v1/kv can rely on."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import gc

@@ -1,7 +1,5 @@
 """Tests the limits that remain when --max-txn-ops and --max-request-bytes are raised."""
 
-from __future__ import annotations
-
 import pytest
 from tests.chaos.limits.clients import nest, put_txn
 

@@ -1,7 +1,5 @@
 """Lists by prefix over HTTP: pages that show one revision, and the stream of all."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """Tests `GET /v1/usage` while the store changes, and the metrics of the store's size."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """Tests the rates, the order and the limits of the load report, at given times."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 from structlog.testing import capture_logs

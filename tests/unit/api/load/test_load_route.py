@@ -1,7 +1,5 @@
 """Tests `GET /v1/load` on a member that runs in the test's process."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from time import perf_counter

@@ -1,7 +1,5 @@
 """A user's machine over HTTP: commands, queries, and every way to call them wrongly."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Tests `/v1/tables` and `/v1/timers`, which show the state of a custom state machine to administrators."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from datetime import date

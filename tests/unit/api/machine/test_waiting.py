@@ -1,7 +1,5 @@
 """Tests waiting commands over HTTP, on a single member in this process."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 

@@ -1,7 +1,5 @@
 """Tests a member's event history, the merged timeline, and the samples for the charts."""
 
-from __future__ import annotations
-
 from itertools import count, permutations
 from typing import Any
 

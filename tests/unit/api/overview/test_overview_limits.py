@@ -1,7 +1,5 @@
 """Tests the problems and the verdict that follow from the members' reports of the shared limits."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests how the overview and `oarlock top` show a custom state machine."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

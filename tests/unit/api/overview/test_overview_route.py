@@ -1,7 +1,5 @@
 """Tests `GET /v1/overview` on a member that runs in the test's process."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests the overview's verdict, problems and member rows."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """How a plain port accepts connections. test_tls.py has the ports with TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

@@ -1,7 +1,5 @@
 """Tests the memory that connections, calls and their unsent output count for."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 

@@ -1,7 +1,5 @@
 """What the commands say of a backup, before and after it has become a cluster."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests what the commands print for an etcd snapshot, and that they leave no temporary files."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

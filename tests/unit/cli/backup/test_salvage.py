@@ -1,7 +1,5 @@
 """Tests `oarlock snapshot salvage`. See safety rule 51 (damage never spreads)."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from contextlib import closing

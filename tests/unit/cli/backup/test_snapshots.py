@@ -1,7 +1,5 @@
 """`oarlock snapshot save`: what a target becomes, and what it stays when something fails."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """The command's own checks before it promotes a learner or removes a voter (rule 13, promotion)."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the files that `oarlock cluster certificates` writes."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import shutil

@@ -1,7 +1,5 @@
 """The commands point out missing scopes and duplicates, and never advise stopping a healthy member."""
 
-from __future__ import annotations
-
 import json
 
 import httpx

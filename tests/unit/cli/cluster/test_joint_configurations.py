@@ -1,7 +1,5 @@
 """The commands include the outgoing voters of a joint configuration."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from types import SimpleNamespace
 from typing import Any

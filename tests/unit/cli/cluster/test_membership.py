@@ -1,7 +1,5 @@
 """Membership changes from the caller's side: the edits are pure, the loop around them is a compare-and-set."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,8 +1,6 @@
 """`oarlock cluster recover` against a model of three members: what it says, and what it leaves alone. (With real ones:
 tests/integration/cli/test_recover.py.)"""
 
-from __future__ import annotations
-
 import json
 
 import httpx

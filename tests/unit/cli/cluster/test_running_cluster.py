@@ -1,7 +1,5 @@
 """Only a leader with a quorum prevents a restore. Rule 16 (cluster ID binding)."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 
 import httpx

@@ -1,7 +1,5 @@
 """Tests that the example requests of `oarlock dev` have valid arguments."""
 
-from __future__ import annotations
-
 import datetime
 from typing import Annotated, Any, Literal, NamedTuple, TypedDict
 

@@ -1,7 +1,5 @@
 """Tests the addresses that `oarlock dev --host` listens on, prints and accepts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests how `oarlock dev` loads a class in a separate process and finds its source files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

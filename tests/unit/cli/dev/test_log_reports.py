@@ -1,7 +1,5 @@
 """Tests how `oarlock dev` reports the failures in the members' logs."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests `oarlock machine check`."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

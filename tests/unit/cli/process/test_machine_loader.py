@@ -1,7 +1,5 @@
 """`--machine`: every mistake is said in a sentence."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

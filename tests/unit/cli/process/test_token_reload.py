@@ -1,7 +1,5 @@
 """A member's tokens follow their files while it runs."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

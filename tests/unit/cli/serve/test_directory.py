@@ -1,7 +1,5 @@
 """A data directory that others may write to: what is in it stays closed, and the log says what to do."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Which port may have how many connections of the files that a process may have open."""
 
-from __future__ import annotations
-
 import resource
 
 import pytest

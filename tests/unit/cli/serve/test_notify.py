@@ -1,7 +1,5 @@
 """Tests when `oarlock serve` notifies systemd. tests/integration/cli/test_supervisors.py uses real members."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

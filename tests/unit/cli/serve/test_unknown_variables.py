@@ -1,7 +1,5 @@
 """A member rejects or reports misspelled environment variables, and no variable that has a use."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the text that `oarlock top --callers` shows."""
 
-from __future__ import annotations
-
 import pytest
 from rich.cells import cell_len
 

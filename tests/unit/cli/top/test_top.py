@@ -1,7 +1,5 @@
 """Tests the text that `oarlock top` shows."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.overview_observations import DOWN, NOW_MS, observe, overview

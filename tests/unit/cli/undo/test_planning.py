@@ -1,7 +1,5 @@
 """Tests the parts of an undo that need no cluster."""
 
-from __future__ import annotations
-
 import tempfile
 import tracemalloc
 from pathlib import Path

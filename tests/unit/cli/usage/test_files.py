@@ -1,7 +1,5 @@
 """Tests `oarlock usage --from` and the command's text output."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from contextlib import closing

@@ -5,7 +5,7 @@ import json
 import re
 import threading
 from dataclasses import dataclass
-from typing import Annotated, Any, Generic, Literal, TypeVar
+from typing import Annotated, Any, Literal, TypeVar
 from uuid import UUID, uuid4
 
 import pydantic
@@ -161,9 +161,9 @@ class Dog(BaseModel):
     kind: Literal["dog"] = "dog"
 
 
-class Page(BaseModel, Generic[T]):
+class Page[T](BaseModel):
     items: list[T]
-    next: "Page[T] | None" = None
+    next: Page[T] | None = None
 
 
 class Home(BaseModel):

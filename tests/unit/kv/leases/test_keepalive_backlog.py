@@ -1,7 +1,5 @@
 """Rule 29 (leases) on a real member: keepalives while committed entries take a long time to apply."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Generator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Rule 29: a lease never ends early, whatever happens to its leader; and it ends."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

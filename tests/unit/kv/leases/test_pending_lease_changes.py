@@ -1,7 +1,5 @@
 """Rule 29 (leases): which committed, unapplied commands delay a keepalive, and which do not."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

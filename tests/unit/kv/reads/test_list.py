@@ -1,7 +1,5 @@
 """Lists: by prefix, in pages, at a pinned revision, and never for longer than a page."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the comparison of permissions, on which a request relies when its token changes (rule 36, permissions)."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from itertools import product
@@ -77,7 +75,7 @@ def test_permissions_are_compared_by_their_keys_and_prefixes_and_not_by_their_ro
         changed = {role.name: role, "y": roles["y"]}
         (old, old_keys, old_prefixes), (new, new_keys, new_prefixes) = observed(roles, own), observed(changed, own)
         assert [set(prefixes) for prefixes in listed_prefixes(new)] == new_prefixes
-        assert includes(new, old) == all(map(set.issuperset, new_keys, old_keys)), (roles, changed)
+        assert includes(new, old) == all(map(set.issuperset, new_keys, old_keys, strict=False)), (roles, changed)
         assert are_equivalent(old, new) == ((old_keys, old_prefixes) == (new_keys, new_prefixes)), (roles, changed)
         outcomes[old_keys == new_keys, old_prefixes == new_prefixes] += 1
     assert len(outcomes) == 4

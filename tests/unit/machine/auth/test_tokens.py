@@ -1,7 +1,5 @@
 """Access rights in the state: who may do what is decided where a command is applied, alike on every member."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests users and roles in the replicated state (safety rule 36, replicated permissions)."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import tracemalloc

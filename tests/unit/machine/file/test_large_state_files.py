@@ -1,7 +1,5 @@
 """Copies, sweeps and applies to a state that may not be in memory (safety rules 24 and 25)."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """How large the state may become where a process has few addresses: `ulimit -v` refuses a map as such a kernel does."""
 
-from __future__ import annotations
-
 import platform
 import subprocess
 import sys

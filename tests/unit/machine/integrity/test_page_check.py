@@ -1,7 +1,5 @@
 """The page check finds every change to the layout of a page. See safety rule 51 (damage never spreads)."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from mmap import PAGESIZE
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The page size of a damaged file comes from that file, and not from the host."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests when the leader activates a new version of a custom state machine's class (rule 34, mixed versions)."""
 
-from __future__ import annotations
-
 import pytest
 
 from oarlock.runtime.custom.class_versions import version_to_activate

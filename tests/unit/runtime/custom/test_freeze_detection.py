@@ -1,7 +1,5 @@
 """Tests how the time limit distinguishes a command that holds the GIL from a paused process."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

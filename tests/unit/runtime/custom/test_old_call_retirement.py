@@ -1,7 +1,5 @@
 """Tests that housekeeping removes every way to replay a call from before cluster version 3."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the startup check that replaying legacy calls reproduces the previous state file."""
 
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A member's timer (rule 11), with a clock in the test's hands."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

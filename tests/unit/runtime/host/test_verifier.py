@@ -1,7 +1,5 @@
 """Tests the verification of state files, and the trace of a fatal signal (rule 51, damage never spreads)."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

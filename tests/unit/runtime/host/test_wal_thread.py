@@ -1,7 +1,5 @@
 """The log's thread, on a simulated disk (rules 3, 5, 7). Nothing sleeps: a test waits for what the disk answers."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import threading

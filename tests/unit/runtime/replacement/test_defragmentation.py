@@ -1,7 +1,5 @@
 """Rule 52 (defragmentation): the schedule, the turns, and the routes of a real member."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests which of the leader's snapshots a diverged member accepts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests when the leader raises the cluster version, and that writes wait for it (rule 34, mixed versions)."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from tests.support.raft.cluster import node_id

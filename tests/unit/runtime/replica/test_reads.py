@@ -1,7 +1,5 @@
 """Linearizable reads on their way through a member (rules 9, 10, 33)."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.raft.cluster import node_id
 from tests.support.replica_cluster import ReplicaCluster

@@ -1,7 +1,5 @@
 """The sans-IO member: what becomes of writes, on the member that took them (rules 5, 8, 32, 33, 34)."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.raft.cluster import node_id
 from tests.support.replica_cluster import ReplicaCluster

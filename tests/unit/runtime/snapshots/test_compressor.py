@@ -1,7 +1,5 @@
 """When a member compresses its older snapshot, and what it does if it needs that one (rules 5, 19 and 34)."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 

@@ -1,7 +1,5 @@
 """Copies and downloads on a complete member. See safety rules 47 (snapshot policy) and 51 (damage never spreads)."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import hashlib

@@ -1,7 +1,5 @@
 """The pure decisions of safety rules 19 (snapshot retention), 20 (snapshot scheduling) and 47 (snapshot policy)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

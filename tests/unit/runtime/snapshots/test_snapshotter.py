@@ -1,7 +1,5 @@
 """Taking, fetching and serving snapshots, and what may go behind them (rules 6, 19, 20), on a real directory."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import hashlib

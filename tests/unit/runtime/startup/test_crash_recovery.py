@@ -1,7 +1,5 @@
 """What a start trusts, on real directories (rules 4, 18, 21, 46)."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import itertools

@@ -1,7 +1,5 @@
 """Tests the choice of the state from which a member starts (rule 21, state file reuse)."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

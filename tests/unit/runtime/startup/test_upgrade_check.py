@@ -1,7 +1,5 @@
 """Tests when a member refuses to start on data of an earlier release (rule 34, mixed versions)."""
 
-from __future__ import annotations
-
 import pytest
 
 from oarlock.peers.releases import PeerStatus

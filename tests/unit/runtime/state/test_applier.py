@@ -1,7 +1,5 @@
 """Committed entries on their way to the machine (rules 5, 18, 24, 34), on a loop that only does what it is told."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Callable, Sequence

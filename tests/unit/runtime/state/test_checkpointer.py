@@ -1,7 +1,5 @@
 """Tests when checkpoints are taken, and how they handle slow and failing disks (rule 46, checkpoints)."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """When a disk is low, and what goes first (rules 5, 19 and 20). Bytes are small numbers here."""
 
-from __future__ import annotations
-
 from oarlock.runtime.state.disk_space import SLACK_BYTES, SpaceAction, SpaceFigures, is_low, next_step
 
 MB = 1 << 20

@@ -1,7 +1,5 @@
 """The member with the smallest disk limits the extended history of the whole cluster (safety rule 24)."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.raft.cluster import node_id
 from tests.unit.runtime.support import at_rest

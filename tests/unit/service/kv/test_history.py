@@ -1,7 +1,5 @@
 """Pins keep compacted revisions readable on a running member, and the history service compacts and hashes."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the hub for live queries on a real member in the test's process."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import replace

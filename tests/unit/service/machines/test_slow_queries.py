@@ -1,7 +1,5 @@
 """Tests slow queries on a real member in the test's process."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator

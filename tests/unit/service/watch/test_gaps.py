@@ -1,7 +1,5 @@
 """Watches pass the gaps of an intact history. See safety rule 42 (watch progress)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import closing

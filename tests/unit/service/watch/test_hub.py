@@ -1,7 +1,5 @@
 """Watches, past the network: what is written to a client, whatever it does."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that watchers share a member fairly (safety rule 53, fair sharing). The tests count work instead of time."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Tests which waiting commands the leader wakes after a change."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

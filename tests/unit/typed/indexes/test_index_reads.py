@@ -1,7 +1,5 @@
 """Tests paging through an index, and reading an index after changes in place."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 from itertools import islice

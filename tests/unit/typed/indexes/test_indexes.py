@@ -1,7 +1,5 @@
 """Tests indexes, including a comparison with a model under random commands."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Tests the size limits of index entries and timer keys, which must stay below LMDB's own limit."""
 
-from __future__ import annotations
-
 import pytest
 
 from oarlock import Index, Machine, Rejected, Table, command

@@ -5,8 +5,6 @@ page could therefore write to a member that the visitor's browser can reach. To 
 requests from other origins.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from time import perf_counter

@@ -4,8 +4,6 @@ The call only queues the procedure's output. The task that serves the HTTP reque
 responder.py). The methods of the call are therefore fast, regardless of the size of a response.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Mapping

@@ -8,8 +8,6 @@
 * The number of values in a request is limited, so that parsing cannot block the event loop.
 """
 
-from __future__ import annotations
-
 import binascii
 import contextlib
 import json

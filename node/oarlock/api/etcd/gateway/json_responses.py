@@ -5,8 +5,6 @@ base64, and enum values are names. `google.protobuf.json_format` produces the sa
 and cannot convert a message in pieces.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial

@@ -6,11 +6,9 @@ Unlike the probes below `/healthz`, `/health` and `/readyz` confirm with the lea
 linearizable read. Anybody can call these endpoints, so their responses reveal only error codes and member states.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from time import perf_counter
-from typing import Final, TypeAlias
+from typing import Final
 from urllib.parse import parse_qs
 
 import msgspec
@@ -46,7 +44,7 @@ _VERSIONS: Final = {
     "oarlock": __version__,
 }
 
-_Query: TypeAlias = dict[str, list[str]]
+type _Query = dict[str, list[str]]
 
 
 class Probes:

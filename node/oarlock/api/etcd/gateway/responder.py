@@ -9,8 +9,6 @@
   incomplete response for a complete one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

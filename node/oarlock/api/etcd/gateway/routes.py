@@ -1,7 +1,5 @@
 """Maps the paths of the JSON gateway to the methods of etcd's API."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from google.protobuf.message import Message

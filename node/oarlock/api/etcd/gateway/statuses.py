@@ -4,8 +4,6 @@ etcd 3.6 uses different fields in its error bodies than etcd 3.4 and 3.5. The bo
 because a client may expect either set.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Final
 

@@ -9,8 +9,6 @@ also time limits for receiving a head, receiving a body and sending a response.
   sends its own error only for an incomplete request, and no application acts on an incomplete request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -14,10 +14,8 @@ Invariants:
   request with Oarlock-Fence, whose key decides whether it can take the fast path.
 """
 
-from __future__ import annotations
-
 import re
-from typing import Final, TypeAlias
+from typing import Final
 
 from oarlock.api.http.asgi import Scope
 from oarlock.api.http.fast_path import MAX_BODY_BYTES
@@ -28,7 +26,7 @@ PER_REQUEST_HEADERS: Final = frozenset({b"idempotency-key", b"oarlock-fence", b"
 
 _PATH = re.compile(rb"(/v1/(?:kv|commands)/)[\w.~/-]+")
 
-RequestShape: TypeAlias = tuple[bytes, bytes, bytes, bytes | None]
+type RequestShape = tuple[bytes, bytes, bytes, bytes | None]
 """The cache key of a request, which is also called its shape.
 
 The first two items are the method and the route. The other two are the raw bytes that follow the URL in the request

@@ -1,7 +1,5 @@
 """Validates the parts of the request line and headers that the parser does not check. This applies to every port."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from oarlock.api.http.errors import ApiError, Headers, bad_request

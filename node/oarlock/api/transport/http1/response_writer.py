@@ -8,8 +8,6 @@ the writer declines it, or if the scope has no writer (in tests, or under anothe
 Use a writer only if Oarlock generated all headers of the response, and no part of the response has been sent yet.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

@@ -3,14 +3,12 @@
 uvicorn's signal handling is disabled, because the program that runs the member decides how to handle signals.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 from wsgiref.handlers import format_date_time
 
 import uvicorn
@@ -24,7 +22,7 @@ from oarlock.api.transport.http1.connection import BoundedProtocol, SharedInput,
 DATE_SECONDS = 1.0  # the resolution of the Date header
 GRACE_SECONDS = 2  # At shutdown, a response in progress has this long to finish.
 
-Detector: TypeAlias = Callable[[Callable[[], BoundedProtocol]], asyncio.Protocol]
+type Detector = Callable[[Callable[[], BoundedProtocol]], asyncio.Protocol]
 """Creates the first protocol of a connection to a port that also serves HTTP/2, given the factory for HTTP/1.1."""
 
 
@@ -100,7 +98,7 @@ class PortServer(uvicorn.Server):
         yield
 
 
-Config: TypeAlias = uvicorn.Config
+Config = uvicorn.Config
 
 
 class EmbeddedConfig(Config):

@@ -8,8 +8,6 @@ double the socket reads and writes of small calls, in both the client and the me
 * At most one acknowledgment is delayed. Other pings, such as keepalives, have a different payload and never wait.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 ACKNOWLEDGMENT: Final = bytes.fromhex("000008 06 01 00000000 02041010090e0707")

@@ -9,8 +9,6 @@
   outcome `unknown`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from typing import Final, Protocol

@@ -8,8 +8,6 @@
   phase, as with HTTP/1.1, so that the status stays available (safety rule 43, client lifecycle).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final, cast

@@ -1,7 +1,5 @@
 """Encodes and decodes the parts of gRPC's protocol over HTTP/2: message prefixes, gzip, timeouts and statuses."""
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib

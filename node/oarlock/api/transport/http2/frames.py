@@ -4,8 +4,6 @@ The HTTP/2 library (ngh2) does not report an incomplete header block. Without th
 a client that stalls in the middle of a header block.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

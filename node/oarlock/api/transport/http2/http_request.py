@@ -7,8 +7,6 @@
 * A reset stream looks like a disconnect to the application. Its task is not canceled, so that it can undo its work.
 """
 
-from __future__ import annotations
-
 import asyncio
 from http import HTTPMethod
 from typing import Final
@@ -274,7 +272,7 @@ def scope_of(endpoint: HttpEndpoint, fields: Fields) -> Scope:
     try:
         url = httptools.parse_url(target)
         path = url.path.decode("ascii")
-    except (httptools.HttpParserInvalidURLError, UnicodeDecodeError):
+    except httptools.HttpParserInvalidURLError, UnicodeDecodeError:
         raise malformed("the request's path is invalid; percent-encode its special characters") from None
     return {
         "type": "http",

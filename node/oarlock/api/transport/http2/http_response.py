@@ -4,8 +4,6 @@
 * Where HTTP/1.1 would close the connection, only the stream ends, because other requests share the connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -4,8 +4,6 @@
 * Input and output count toward the memory budget, and long input is parsed in steps (safety rule 53, fair sharing).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final

@@ -7,13 +7,11 @@
   would repeat a write that may have taken effect (safety rule 8, write outcomes).
 """
 
-from __future__ import annotations
-
 import struct
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 import ngh2
 from ngh2 import (
@@ -33,7 +31,7 @@ from oarlock.api.counters import GrpcTransportCounts
 from oarlock.api.limits import Limits
 from oarlock.runtime.sharing.memory import Account
 
-Fields: TypeAlias = Sequence[tuple[bytes, bytes]]
+type Fields = Sequence[tuple[bytes, bytes]]
 
 STREAM_WINDOW_BYTES: Final = 2 << 20  # With the default limits, this window holds the largest request.
 DEFAULT_WINDOW_BYTES: Final = 65_535  # See RFC 9113, 6.9.2.
@@ -141,7 +139,7 @@ class Session:
         except ngh2.DenialOfServiceError as error:
             about_headers = "header" in str(error) or "CONTINUATION" in str(error)
             raise SessionFailed("head_too_large" if about_headers else "flood") from None
-        except (NGH2Error, ValueError):
+        except NGH2Error, ValueError:
             raise SessionFailed("malformed") from None
         self.dispatch(handler)
 

@@ -12,8 +12,6 @@ If all uploads of a connection wait, one has to get credit to reveal the blockag
 for a peer that may be a proxy.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from math import inf

@@ -8,8 +8,6 @@ contains a slash, and ngh2 cannot disable that check. This module replaces the t
 * Both characters have Huffman codes of six bits, so the sizes of the frame and of the HPACK table entry stay the same.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

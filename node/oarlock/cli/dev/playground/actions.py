@@ -4,8 +4,6 @@ An action is either performed or reported as rejected. If the HTTP request for a
 dropped and does not run later.
 """
 
-from __future__ import annotations
-
 import asyncio
 import queue
 from concurrent.futures import Future

@@ -4,8 +4,6 @@ A member verifies the token for each use of a control. Without a quorum no membe
 then needed most, so the last verdict on the token applies. Only the hashes of tokens are kept.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

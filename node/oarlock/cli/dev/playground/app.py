@@ -7,8 +7,6 @@ The port listens on loopback by default, but a page from any site can make the u
 `check_host` and `check_origin` therefore decide which requests may reach the playground.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Literal
 

@@ -6,8 +6,6 @@
 * A write is retried on another member only if the forwarder could not connect to the first member.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
@@ -54,7 +52,7 @@ class Forwarder:
         member, response = await self._open(method, target, headers, body)
         try:
             await self._unless_lost(member, method, response.aread)
-        except (httpx.TransportError, _MemberLost):
+        except httpx.TransportError, _MemberLost:
             raise _broken(member, method) from None
         finally:
             await response.aclose()
@@ -87,7 +85,7 @@ class Forwarder:
             headers = _end_to_end(response.headers.raw)
             await send({"type": "http.response.start", "status": response.status_code, "headers": headers})
             await self._unless_lost(member, method, copy_body)
-        except (httpx.TransportError, _MemberLost):
+        except httpx.TransportError, _MemberLost:
             # An event stream can end at any point, and the page then reconnects. Any other body is left unfinished,
             # which closes the connection, so that the browser does not mistake it for a complete body.
             if not response.headers.get("content-type", "").startswith(("text/event-stream", "application/x-ndjson")):
@@ -111,7 +109,7 @@ class Forwarder:
                 return member, await self._unless_lost(member, method, opening)
             except httpx.ConnectError:
                 continue
-            except (httpx.TransportError, _MemberLost):
+            except httpx.TransportError, _MemberLost:
                 if method not in READS:
                     raise _broken(member, method) from None
         raise ApiError("not_ready", "no member is responding; resume or restart one in the playground", retryable=True)

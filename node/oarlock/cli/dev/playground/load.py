@@ -5,8 +5,6 @@
 * The requests carry the token of the user who started the load. The token is discarded when the load ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time

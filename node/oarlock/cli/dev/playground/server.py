@@ -1,7 +1,5 @@
 """Runs the playground's web server in its own thread, because the main thread blocks while it checks the members."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -15,8 +15,6 @@ Details of safety rule 28 (cluster time):
 * Estimates are lost if all members stop, so an idle leader appends a no-op every ten minutes while a timer is pending.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from oarlock.peers.messages import ClusterTime

@@ -11,8 +11,6 @@ Details of safety rule 11 (heartbeats before data):
   sharing).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import faulthandler

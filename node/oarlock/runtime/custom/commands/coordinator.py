@@ -4,8 +4,6 @@ A member with a custom state machine has one `ExecutionCoordinator`. The driver 
 iteration. The coordinator creates a `Pipeline` for each term in which this member is the leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -5,8 +5,6 @@ After the restart, the member reads the file to identify the command. Without th
 would run the same command again, and the command would freeze each new process.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import os
 import signal

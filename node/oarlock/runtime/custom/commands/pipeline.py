@@ -24,8 +24,6 @@ Details of safety rules 40 (execution on the leader) and 41 (timers and waiting 
   empty queue after its successor has acknowledged a job.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

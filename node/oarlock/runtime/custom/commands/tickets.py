@@ -7,8 +7,6 @@ has not taken effect, even after a leader change or a broken connection. After e
 waiting commands again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from itertools import islice

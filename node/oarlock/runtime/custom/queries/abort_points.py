@@ -10,8 +10,6 @@ Invariants:
   no-op instructions outside the enclosing `with` and `try` statements, whose cleanup an exception would then skip.
 """
 
-from __future__ import annotations
-
 import dis
 import functools
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Defines one evaluation of a query, and the batch in which evaluations are handed to a thread."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import suppress

@@ -9,8 +9,6 @@ Invariants:
   share either its timeout or one new evaluation.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field

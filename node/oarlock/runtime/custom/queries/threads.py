@@ -10,8 +10,6 @@ Invariants:
 * A query is neither paused nor aborted while it holds the lock of its transaction.
 """
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import sys

@@ -5,8 +5,6 @@ Invariants:
 * Neither one caller nor one query can occupy more than half of the threads.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import Final

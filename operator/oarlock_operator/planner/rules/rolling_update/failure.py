@@ -1,7 +1,5 @@
 """Decides whether the members that have a new template prove it, or fail with it. This module is pure."""
 
-from __future__ import annotations
-
 from oarlock.cluster.releases import PREVIOUS_RELEASE
 from oarlock.wire.admin_models import State
 

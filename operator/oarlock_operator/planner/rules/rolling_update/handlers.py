@@ -5,8 +5,6 @@ leader (`repair_pods`). It takes a regular step after them (`roll_pods`). An urg
 must not block the repairs of later rules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Builds the messages with which a rolling update waits. This module is pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Chooses the running member that an update restarts next, in a cluster with a leader. This module is pure."""
 
-from __future__ import annotations
-
 from oarlock.cluster.transfer_reasons import TransferReason
 
 from ....api.status import REVERT_SPEC

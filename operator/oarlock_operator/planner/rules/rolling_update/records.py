@@ -3,8 +3,6 @@
 Each write is read back before the next step, so an operator may stop after any of them.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from ....api.status import OperationStatus, RolloutStatus

@@ -11,8 +11,6 @@ Details of safety rule 63 (updates and outages):
   before has yet to start. If it revives none of the stopped members in time, it is suspended.
 """
 
-from __future__ import annotations
-
 from oarlock.wire.admin_models import State
 from oarlock.wire.voters import is_isolated
 

@@ -1,7 +1,5 @@
 """Reports why the Pods do not have the spec's template although no update is running. This module is pure."""
 
-from __future__ import annotations
-
 from ....diagnosis.diagnose import Diagnosis
 from ....state.observed import ObservedState
 from ... import pod_templates, safety

@@ -5,8 +5,6 @@ update at any step. A wait is a result within a state. If another operation take
 its state, and records itself again before its next step.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import cached_property

@@ -1,7 +1,5 @@
 """The bounds of a connection, on the real protocol class with a transport that only remembers."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A request with a known head passes the parser by, and nobody can tell."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """What a client of HTTP/1.0 gets: no chunks and no interim answers, which it does not know (RFC 9112, 6.1)."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

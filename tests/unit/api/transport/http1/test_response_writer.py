@@ -1,7 +1,5 @@
 """A whole answer in one write is byte for byte what uvicorn writes for the same answer, and ends the request alike."""
 
-from __future__ import annotations
-
 import pytest
 from tests.unit.api.http.support import Port, Transport
 

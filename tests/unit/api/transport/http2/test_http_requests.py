@@ -1,7 +1,5 @@
 """Tests the limits and the flow control of ordinary HTTP requests over HTTP/2. `serving` checks for leaked memory."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 
