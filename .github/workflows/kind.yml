@@ -20,7 +20,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - name: Create the cluster, and build and load the images
         run: python -m tools.laptop.kind --images-only
       - name: Route kind's default Pod and Service networks through its Node

@@ -24,7 +24,15 @@ jobs:
           fetch-depth: 0 # The tests run earlier releases.
           persist-credentials: false
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          environment-name: oarlock
+          create-args: python=3.15 pip
       - run: .ci/run
+        shell: bash -el {0} # A login shell activates the environment.
         env:
           # The local Kubernetes cluster and one chaos test need cgroup v1, and hosted runners have cgroup v2.
           OPTIONAL_TIERS: chaos e2e
@@ -43,5 +51,5 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13" # pip-audit omits packages that this Python does not need, so use that of the images.
+          python-version: "3.15"
       - run: make audit

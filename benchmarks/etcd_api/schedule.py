@@ -6,7 +6,6 @@ import pathlib
 import time
 from collections.abc import Mapping
 from dataclasses import astuple, dataclass, replace
-from typing import TypeVar
 
 from benchmarks.etcd_api.clients import CpuTime, Sample
 from benchmarks.etcd_api.loads import Load
@@ -18,8 +17,6 @@ from benchmarks.harness.processes import cpu_seconds, main_thread_cpu_seconds
 from benchmarks.harness.production import Profile
 from benchmarks.harness.rounds import MIN_ROUNDS, round_order, wait_for_idle_host
 from tests.etcd.kubernetes.control_plane import serving_etcd_api
-
-T = TypeVar("T")
 
 WARM_UP_SIZE = 0.2
 IDLE_WAIT_SECONDS = 2  # the longest wait for an idle host after a load

@@ -9,15 +9,12 @@ import asyncio
 import os
 import pathlib
 from collections.abc import Hashable, Iterable, Mapping
-from typing import TypeVar
 
 from benchmarks.harness import load_generators
 from benchmarks.harness.clusters import System
 from benchmarks.harness.load_generators import Figure, Load
 from benchmarks.harness.request_formats import Case, OarlockDialect
 from benchmarks.harness.scale import Scale
-
-K = TypeVar("K", bound=Hashable)
 
 MIN_ROUNDS = 3  # No ratio is published with fewer rounds.
 LOOK_SECONDS = 0.2

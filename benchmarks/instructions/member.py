@@ -11,7 +11,7 @@ from contextlib import contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import patch
 
 from tests.simulation.infrastructure.disk import log_thread_of
@@ -31,8 +31,6 @@ from oarlock.runtime.host.verifier import verify_in_thread
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings, Tuning
 from oarlock.runtime.sharing import load
-
-T = TypeVar("T")
 
 WRITE_SECONDS = 0.0005  # the duration of a write to the log
 MAX_EVENTS, MAX_SECONDS = 1_000_000, 10.0
@@ -126,7 +124,7 @@ class Member:
     def run_for(self, seconds: float) -> None:
         self._world.run(MAX_EVENTS, seconds)
 
-    def complete(self, work: Coroutine[Any, Any, T]) -> T:
+    def complete[T](self, work: Coroutine[Any, Any, T]) -> T:
         task = self._loop.create_task(work)
         self.run_until(task.done)
         return task.result()

@@ -23,7 +23,7 @@ from contextlib import contextmanager
 from datetime import timedelta
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Self
 
 import msgspec
 
@@ -58,10 +58,6 @@ else:
 
         return LocalStore
 
-
-M = TypeVar("M", bound=Machine)
-P = ParamSpec("P")
-R = TypeVar("R")
 
 # An unlimited wait ends after this much simulated time, so that a test fails and does not hang.
 ENDLESS_SECONDS = 3600.0
@@ -147,7 +143,7 @@ class LocalMember[M: Machine]:
         self._directory.cleanup()
 
     @accepts_command_keyword
-    def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Runs a command and returns its result. Raises `Rejected`, `MachineError` or `TypeError`, like `Member.do`."""
         result: R = self._do(command, arguments, named)
         return result
@@ -161,7 +157,7 @@ class LocalMember[M: Machine]:
         """
         return LocalWaiting(self, ENDLESS_SECONDS if checked_wait(seconds) == math.inf else seconds)
 
-    def query(self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    def query[R, **P](self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Runs a query and returns its result. Raises `TypeError` if the arguments do not match its parameters."""
         call = query_of(self._machine.cls, query)
         bound = call.signature.bind(arguments, named)
@@ -170,7 +166,7 @@ class LocalMember[M: Machine]:
         call.signature.value_json(result)  # The HTTP API must be able to return the result.
         return result
 
-    def watch_query(
+    def watch_query[R, **P](
         self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs
     ) -> Iterator[R]:
         """Returns an iterator that yields the query's present result, and then each new result.
@@ -310,7 +306,7 @@ class LocalMember[M: Machine]:
         handled: Handled = value_of(call, self._run_round([Command(payload)], own_work=False)[0])
         return handled
 
-    def _wait(self, seconds: float, attempt: Callable[[], R]) -> R:
+    def _wait[R](self, seconds: float, attempt: Callable[[], R]) -> R:
         end_ms = self._time_ms + round(seconds * 1000)
         while True:
             try:
@@ -373,13 +369,13 @@ class LocalWaiting[M: Machine]:
     def __init__(self, member: LocalMember[M], seconds: float) -> None:
         self._member, self._seconds = member, seconds
 
-    def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Works like `LocalMember.do`, but raises `NotYet` only after the wait time has expired."""
         result: R = self._member._wait(self._seconds, lambda: self._member._do(command, arguments, named))
         return result
 
 
-class _Results(Iterator[R]):
+class _Results[R](Iterator[R]):
     def __init__(self, evaluate: Callable[[], R], encode: Callable[[R], bytes], inputs: Callable[[], object]) -> None:
         self._evaluate, self._encode, self._inputs = evaluate, encode, inputs
         self._last_inputs: object = None

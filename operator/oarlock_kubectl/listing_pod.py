@@ -234,7 +234,9 @@ def read_progress(pod: ReadOnlyManifest) -> tuple[ReadOnlyManifest | None, str]:
     unscheduled = (
         condition for condition in status.get("conditions", ()) if condition.get("reason") == "Unschedulable"
     )
-    cause = status if status.get("phase") == "Failed" else state.get("waiting") or next(unscheduled, {})
+    cause: ReadOnlyManifest = (
+        status if status.get("phase") == "Failed" else state.get("waiting") or next(unscheduled, {})
+    )
     why = ": ".join(filter(None, (cause.get("reason"), cause.get("message")))) or "starting"
     no_claim = "persistentvolumeclaim" in why and "not found" in why
     if status.get("phase") == "Failed" or cause.get("reason") in NEVER_STARTS or no_claim:

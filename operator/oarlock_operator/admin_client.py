@@ -14,7 +14,6 @@ from collections import OrderedDict
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
-from typing import TypeVar
 from urllib.parse import quote
 
 import httpx
@@ -31,8 +30,6 @@ from oarlock.wire.problem import Problem
 from . import names
 from .api.status import BLOCKED
 from .state.observed import Endpoint
-
-_Response = TypeVar("_Response", bound=BaseModel)
 
 CONNECTED = "connection.connect_tcp.complete"  # httpcore reports this step before the TLS handshake.
 MAX_TLS_CLIENTS = 1000
@@ -165,14 +162,14 @@ class MemberClient:
         except httpx.HTTPError as error:
             raise _convert_transport_error(error) from error
 
-    async def _call(
+    async def _call[Response: BaseModel](
         self,
         method: str,
         call: str,
         endpoint: Endpoint,
-        response_type: type[_Response],
+        response_type: type[Response],
         request: BaseModel | None = None,
-    ) -> _Response:
+    ) -> Response:
         response = await self._send(method, call, endpoint, request)
         try:
             return response_type.model_validate_json(response.content)

@@ -5,7 +5,7 @@ The number of series is bounded by the number of custom resources.
 
 import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 from prometheus_client.core import CounterMetricFamily
@@ -50,7 +50,6 @@ LOG_LINES_DROPPED: Metric[None] = Metric(
     unit="lines",
 )
 
-Instrument = TypeVar("Instrument", Counter, Gauge, Histogram)
 _TYPES: Mapping[type, MetricType] = {Counter: "counter", Gauge: "gauge", Histogram: "histogram"}
 
 
@@ -172,7 +171,7 @@ class Metrics:
         self._schedules: dict[tuple[int, str], frozenset[tuple[str, str, str]]] = {}  # labels of the existing series
         self.registry.register(DroppedLinesCollector())
 
-    def _declare(
+    def _declare[Instrument: (Counter, Gauge, Histogram)](
         self, cls: type[Instrument], name: str, help: str, unit: str = "", labels: tuple[str, ...] = (), **options: Any
     ) -> Instrument:
         instrument = cls(name, help, labels, registry=None, **options)

@@ -43,11 +43,12 @@ def root() -> Path:
 
 
 def wheels(checkout: Path) -> Path:
-    """Returns a directory with the packages that a checkout has locked, for the root's Python."""
+    """Returns a directory with the packages that a checkout has locked."""
     directory = Path(f"{base()}-wheels-{build.content_key(LOCKS, checkout)}")
     with made_once(directory) as partial:
         if partial:
-            download = ("pip", "download", "--require-hashes", "--dest", partial, *(f"-r{lock}" for lock in LOCKS))
+            pip = "pip" if checkout == build.ROOT else "/usr/bin/pip"  # An earlier release runs on Debian's Python.
+            download = (pip, "download", "--require-hashes", "--dest", partial, *(f"-r{lock}" for lock in LOCKS))
             build.run("bash", build.ROOT / "tools/images/in_base.sh", base(), checkout, CACHE, *download)
     return directory
 

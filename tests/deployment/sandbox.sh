@@ -69,6 +69,6 @@ init)
 enter)
   join_groups # This fails if the sandbox has ended, so a reused process ID is never entered.
   exec nsenter --target "$3" --mount --net --pid --uts --ipc --cgroup \
-    /usr/bin/env -i PATH=/usr/sbin:/usr/bin LANG=C.UTF-8 "${@:4}"
+    /usr/bin/env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin LANG=C.UTF-8 "${@:4}"
   ;;
 esac

@@ -38,7 +38,8 @@ def cluster(box: Sandbox, checkout: str, edition: manual.Edition = manual.CURREN
         (heading,) = re.findall(rf"^### ({number}\. .*)", edition.page(PAGE), re.MULTILINE)
         return "".join(blocks(PAGE, heading, edition=edition))
 
-    box.run(f"cd {checkout}\n{INSTALL}", "root")
+    python = "" if checkout == CHECKOUT else "PATH=/usr/bin:$PATH; "  # The previous release runs on Debian's Python.
+    box.run(f"{python}cd {checkout}\n{INSTALL}", "root")
     box.run("ip link add lan up type bridge; ip address add 10.0.0.100/24 dev lan", "root")
     box.run(r"""
         ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519
@@ -126,15 +127,16 @@ def test_upgrade_and_rollback_fail_no_write(tmp_path: Path) -> None:
     upgrade, wait = blocks("run/upgrade.md", "Upgrade on hosts")
     (rollback,) = blocks("run/upgrade.md", "Roll back on hosts")
     hold = f"echo OARLOCK_HOLD_CLUSTER_VERSION=true >> {SETTINGS}\n"
+    install = f"mv /opt/oarlock /opt/oarlock.previous\n{INSTALL}"
     releases.extract(releases.NEWEST, tmp_path / "previous")
     with sandbox(tmp_path) as box:
         box.add_checkout(tmp_path / "previous", PREVIOUS)
         with cluster(box, PREVIOUS, manual.Edition(tmp_path / "previous")):
-            box.run(INSTALL, "root")
-            for checkout, steps in ((CHECKOUT, hold + upgrade), (PREVIOUS, rollback)):
+            box.run(install, "root")
+            for checkout, steps in ((CHECKOUT, install + hold + upgrade), (PREVIOUS, rollback)):
                 with box.writing(PYTHON):
                     for host in HOSTS:
-                        box.run(on(host, f"cd {checkout}; systemctl stop oarlock\n{INSTALL}{steps}"))
+                        box.run(on(host, f"cd {checkout}; systemctl stop oarlock\n{steps}"))
                         box.run(ADMIN + wait)
                         installed = "/opt/oarlock/lib/python3*/site-packages/oarlock"
                         box.run(on(host, f"diff -rq --exclude __pycache__ {checkout}/node/oarlock {installed}"))

@@ -16,7 +16,7 @@ import ssl
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 import yaml
@@ -32,7 +32,6 @@ IMAGES = {target: f"localhost/oarlock/{target}:{VERSION}" for target in ("node",
 NEXT = NEXT_VERSION  # The second pair of images has this tag, and its programs report this version.
 
 Object = dict[str, Any]
-T = TypeVar("T")
 
 
 def until[T](what: str, check: Callable[[], T], seconds: float, every: float = 0.5) -> T:

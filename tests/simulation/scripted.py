@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import patch
 
 import msgspec
@@ -26,7 +26,6 @@ from oarlock.kv import get
 from oarlock.machine import StateMachine
 from oarlock.runtime.node import Node
 
-T = TypeVar("T")
 MachineFactory = Callable[[Process], StateMachine]
 MAX_EVENTS = 2_000_000
 
@@ -126,7 +125,7 @@ class ScriptedCluster:
         leader = self.leader
         return [member for member in self.members if member is not leader]
 
-    def on(self, member: Process, work: Callable[[Node], Awaitable[T]]) -> T:
+    def on[T](self, member: Process, work: Callable[[Node], Awaitable[T]]) -> T:
         """Runs `work` on the member's event loop and returns its result."""
 
         async def run() -> T:

@@ -12,9 +12,7 @@ import asyncio
 import types
 from collections.abc import Coroutine, Generator, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 class Stop:
@@ -34,11 +32,11 @@ class Stop:
         self._error = self._error or error
         self._resumed.set()
 
-    async def watch(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    async def watch[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         return await self._drive(coroutine)
 
     @types.coroutine
-    def _drive(self, coroutine: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
+    def _drive[T](self, coroutine: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
         error: BaseException | None = None
         while True:
             try:

@@ -7,13 +7,12 @@ import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 from tests.support.process_cluster import OARLOCK, free_ports
 from tests.support.waiting import wait_until
 
-T = TypeVar("T")
 PATIENCE_SECONDS = 120
 
 
@@ -34,7 +33,7 @@ class DevCluster:
     def url(self) -> str:
         return str(self.http.base_url).rstrip("/")
 
-    def until(self, condition: Callable[[], T]) -> T:
+    def until[T](self, condition: Callable[[], T]) -> T:
         """Returns the first true result of `condition`."""
 
         def check() -> T:

@@ -4,9 +4,8 @@ import asyncio
 import inspect
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 Description = str | Callable[[], object]
 
 

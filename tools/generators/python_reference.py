@@ -6,6 +6,7 @@ A public class, function or method without a docstring is an error, so the page 
 import dataclasses
 import inspect
 import re
+from annotationlib import Format, get_annotations
 from collections.abc import Iterator
 from typing import Any
 
@@ -120,7 +121,7 @@ def _entry(documented: Any, section: tuple[Any, ...]) -> Iterator[str]:
         function = value.fget if isinstance(value, property) else value
         yield f"#### {name}.{attribute}"
         if isinstance(value, property):
-            yield _code(f"{attribute}: {function.__annotations__['return']}")
+            yield _code(f"{attribute}: {_annotations(function)['return']}")
         else:
             yield _code(_signature(attribute, function))
         yield _docstring(function, f"{name}.{attribute}")
@@ -142,13 +143,17 @@ def _members(cls: type, section: tuple[Any, ...]) -> dict[str, Any]:
 def _declaration(cls: type) -> str:
     """Returns the fields of a record, the base of an exception, or else the signature of a public constructor."""
     if dataclasses.is_dataclass(cls) or issubclass(cls, tuple):
-        fields = (f"    {name}: {getattr(kind, '__forward_arg__', kind)}" for name, kind in cls.__annotations__.items())
+        fields = (f"    {name}: {kind}" for name, kind in _annotations(cls).items())
         return "\n".join((f"class {cls.__name__}:", *fields))
     if issubclass(cls, Exception):
         return f"class {cls.__name__}({cls.__bases__[0].__name__})"
     if cls in CONSTRUCTED:
         return _signature(cls.__name__, cls.__init__).replace("def ", "class ", 1).removesuffix(" -> None")
     return f"class {cls.__name__}"
+
+
+def _annotations(owner: Any) -> dict[str, str]:
+    return get_annotations(owner, format=Format.STRING)
 
 
 class _Source(str):
@@ -158,7 +163,7 @@ class _Source(str):
 
 
 def _signature(name: str, function: Any) -> str:
-    signature = inspect.signature(function)
+    signature = inspect.signature(function, annotation_format=Format.STRING)
     parameters = [
         parameter.replace(annotation=_Source(parameter.annotation))
         for parameter in signature.parameters.values()

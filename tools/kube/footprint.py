@@ -18,7 +18,7 @@ from pathlib import Path
 from tools.cache import CACHE, KUBERNETES_CACHE
 from tools.ci import host_capabilities
 from tools.ci.host_capabilities import CannotRun
-from tools.ci.tiers import IMAGES, ISOLATED, KUBERNETES
+from tools.ci.tiers import CONTAINERS, IMAGES, KUBERNETES
 
 HERE = Path(__file__).resolve().parent
 CACHE_PATTERNS = ("kube", "containers", "trixie-*", "image-*", "build.lock")  # in CACHE, beside what tests keep there
@@ -40,7 +40,7 @@ LOCKS = {
 def plan() -> None:
     """Say what is to come. Raises CannotRun."""
     try:
-        for check_requirement in (*ISOLATED, host_capabilities.go, host_capabilities.cgroups):
+        for check_requirement in (*CONTAINERS, host_capabilities.go):
             check_requirement()
     except CannotRun as why:
         raise CannotRun(

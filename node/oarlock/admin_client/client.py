@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 from pydantic import BaseModel, ValidationError
@@ -34,8 +34,6 @@ from oarlock.cluster.scope import may_follow
 from oarlock.errors import CallError, WrongEndpoint
 from oarlock.version import __version__
 from oarlock.wire.admin_models import ConfigurationModel, Role, State, StatusResponse
-
-Model = TypeVar("Model", bound=BaseModel)
 
 POLL_SECONDS = 0.3
 SILENT_SECONDS = 2.0  # An election takes about this long. After that, the command reports what it is waiting for.
@@ -109,7 +107,7 @@ class AdminClient:
         except ValidationError:
             raise foreign_server(url, response, write=False) from None
 
-    def get(self, url: str, path: str, response_type: type[Model]) -> Model:
+    def get[Model: BaseModel](self, url: str, path: str, response_type: type[Model]) -> Model:
         """Sends a request that changes nothing, without retrying. Raises CallError."""
         try:
             response = self.client.get(url + path, timeout=max(1.0, self.deadline - time.monotonic()))
@@ -239,7 +237,9 @@ class AdminClient:
             if problem["code"] not in transient_codes or problem.get("outcome") != "not_applied" or not self.pause():
                 raise call_error(response, write=True, url=url)
 
-    def post(self, url: str, path: str, body: dict[str, Any], response_type: type[Model], *, what: str) -> Model:
+    def post[Model: BaseModel](
+        self, url: str, path: str, body: dict[str, Any], response_type: type[Model], *, what: str
+    ) -> Model:
         """Sends a request that changes something, without retrying. Raises CallError, which carries the outcome."""
         remaining_seconds = max(1.0, self.deadline - time.monotonic())
         try:

@@ -6,11 +6,9 @@ Details of safety rule 54 (archives):
 """
 
 from collections.abc import Callable, Sequence
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO
 
 from oarlock.archive.errors import ArchiveError, Unusable
-
-T = TypeVar("T")
 
 
 def _pyrage() -> Any:
@@ -66,7 +64,7 @@ class _Streams:
     def flush(self) -> None:
         self._call(self._target.flush)
 
-    def _call(self, method: Callable[..., T], *arguments: object) -> T:
+    def _call[T](self, method: Callable[..., T], *arguments: object) -> T:
         try:
             return method(*arguments)
         except BaseException as error:  # A signal's exception must not be lost either.

@@ -8,10 +8,8 @@
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, fields
 from enum import StrEnum
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
-T = TypeVar("T")
-Source = TypeVar("Source")
 MetricType = Literal["counter", "gauge", "histogram"]
 
 FLAG = "1 or 0"

@@ -12,11 +12,7 @@ import errno
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
-from typing import Self, TypeVar, TypeVarTuple, Unpack
-
-R = TypeVar("R")
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
+from typing import Self, Unpack
 
 
 class SharedResource[R]:
@@ -49,12 +45,12 @@ class SharedResource[R]:
     async def __aexit__(self, *_: object) -> None:
         self.__exit__()
 
-    def call(self, function: Callable[[R, Unpack[Ts]], T], *arguments: *Ts) -> T:
+    def call[T, *Ts](self, function: Callable[[R, Unpack[Ts]], T], *arguments: *Ts) -> T:
         """Calls `function(resource, *arguments)` in the current thread. Raises OSError if the block has ended."""
         with self._in_use():
             return function(self._resource, *arguments)
 
-    async def run(self, function: Callable[[R, Unpack[Ts]], T], *arguments: *Ts) -> T:
+    async def run[T, *Ts](self, function: Callable[[R, Unpack[Ts]], T], *arguments: *Ts) -> T:
         """Works like `call`, but in a different thread."""
         import asyncio
 

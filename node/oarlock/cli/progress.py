@@ -2,13 +2,10 @@
 
 import time
 from collections.abc import Callable, Iterable, Iterator
-from typing import TypeVar
 
 from oarlock.cli.output import print_note
 
 INTERVAL_SECONDS = 2.0
-
-T = TypeVar("T")
 
 
 def progress_notes(step: str, clock: Callable[[], float] = time.monotonic) -> Callable[[int, int], None]:

@@ -8,7 +8,7 @@ import inspect
 import os
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from types import TracebackType
-from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar, overload
+from typing import Any, Concatenate, Literal, Self, overload
 
 import httpx
 
@@ -37,9 +37,6 @@ from oarlock.client.with_blocks import fence_of, lease_id
 from oarlock.errors import Canceled, Error
 
 __all__ = ["AsyncClient", "Lease", "Lock", "Term", "Transaction"]
-
-T = TypeVar("T")
-P = ParamSpec("P")
 
 
 class AsyncClient:
@@ -297,7 +294,7 @@ class AsyncClient:
     @overload
     def watch_query(self, query: str, /, **named: Any) -> AsyncGenerator[Any]: ...
     @overload
-    def watch_query(
+    def watch_query[T, **P](
         self, query: Callable[Concatenate[Any, P], T], /, *arguments: P.args, **named: P.kwargs
     ) -> AsyncGenerator[T]: ...
     def watch_query(self, query: str | Callable[..., Any], /, *arguments: Any, **named: Any) -> AsyncGenerator[Any]:
@@ -318,7 +315,7 @@ class AsyncClient:
         """
         return self._follow(LiveQueryState(self._calls, query, arguments, named))
 
-    async def _follow(self, watch: StreamState[T]) -> AsyncGenerator[T]:
+    async def _follow[T](self, watch: StreamState[T]) -> AsyncGenerator[T]:
         while True:
             try:
                 for change in await self.run(watch.prepare()):
@@ -331,7 +328,7 @@ class AsyncClient:
             else:
                 watch.ended(None)
 
-    async def _stream(self, watch: StreamState[T]) -> AsyncGenerator[T]:
+    async def _stream[T](self, watch: StreamState[T]) -> AsyncGenerator[T]:
         pid, transport, step = os.getpid(), self._pools.create(), watch.request()
         response = pieces = None
         try:
@@ -353,11 +350,11 @@ class AsyncClient:
                 inherited.append((transport, response, pieces))
 
     @overload
-    def transaction(
+    def transaction[T, **P](
         self, work: Callable[Concatenate[Transaction, P], Awaitable[T]], *, fence: FenceSource | None = None
     ) -> Callable[P, Coroutine[Any, Any, T]]: ...
     @overload
-    def transaction(
+    def transaction[**P, T](
         self, *, fence: FenceSource | None = None
     ) -> Callable[[Callable[Concatenate[Transaction, P], Awaitable[T]]], Callable[P, Coroutine[Any, Any, T]]]: ...
     def transaction(
@@ -457,7 +454,9 @@ class AsyncClient:
     @overload
     async def do(self, command: str, /, **named: Any) -> Any: ...
     @overload
-    async def do(self, command: Callable[Concatenate[Any, P], T], /, *arguments: P.args, **named: P.kwargs) -> T: ...
+    async def do[T, **P](
+        self, command: Callable[Concatenate[Any, P], T], /, *arguments: P.args, **named: P.kwargs
+    ) -> T: ...
     async def do(self, command: Method, /, *arguments: Any, **named: Any) -> Any:
         """Runs a command of a custom state machine, and returns its result. The command is applied at most once.
 
@@ -492,7 +491,9 @@ class AsyncClient:
     @overload
     async def query(self, query: str, /, **named: Any) -> Any: ...
     @overload
-    async def query(self, query: Callable[Concatenate[Any, P], T], /, *arguments: P.args, **named: P.kwargs) -> T: ...
+    async def query[T, **P](
+        self, query: Callable[Concatenate[Any, P], T], /, *arguments: P.args, **named: P.kwargs
+    ) -> T: ...
     async def query(self, query: Method, /, *arguments: Any, **named: Any) -> Any:
         """Runs a query of a custom state machine, and returns its result. The read is linearizable.
 
@@ -501,7 +502,7 @@ class AsyncClient:
         """
         return await self._run_queued(self._calls.query(query, named, arguments))
 
-    async def run(self, steps: Steps[T], cancel: Cancellation | None = None) -> T:
+    async def run[T](self, steps: Steps[T], cancel: Cancellation | None = None) -> T:
         """Runs a client call that is written as a generator of requests and pauses, and returns the call's result.
 
         This method is for internal use.
@@ -509,10 +510,10 @@ class AsyncClient:
         async with interrupted_by(cancel):
             return await perform(steps, self._pools, self._background, self._pools.check_open)
 
-    def _run_queued(self, steps: Steps[T]) -> Awaitable[T]:
+    def _run_queued[T](self, steps: Steps[T]) -> Awaitable[T]:
         return self._call(Call(lambda: steps))
 
-    def _call(self, call: Call[T]) -> Awaitable[T]:
+    def _call[T](self, call: Call[T]) -> Awaitable[T]:
         self._pools.check_open()
         return self._lanes().run(call)
 
@@ -525,7 +526,7 @@ class AsyncClient:
             lanes = self._lanes_by_loop[key] = AsyncLanes(self._calls, self._support, self._pools, self._background)
         return lanes
 
-    async def _run_even_if_closed(self, steps: Steps[T]) -> T:
+    async def _run_even_if_closed[T](self, steps: Steps[T]) -> T:
         return await perform(steps, self._pools, self._background, lambda: None)
 
 

@@ -8,7 +8,7 @@ import asyncio
 import os
 import time
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 
@@ -19,8 +19,6 @@ from oarlock.client.lanes import Flight, Lane
 from oarlock.client.operations import ALONE, Call
 from oarlock.client.pools import Pools
 from oarlock.client.turns import Turn, Turns
-
-T = TypeVar("T")
 
 _DONE = Outcome()
 _DONE.set_result(None)
@@ -43,7 +41,7 @@ class AsyncLanes:
         self._has_canceled_calls = False
         self.turns = Turns()
 
-    async def run(self, call: Call[T]) -> T:
+    async def run[T](self, call: Call[T]) -> T:
         now = time.monotonic()
         lane = (self._writes if call.is_write else self._reads) if self._support.can_merge(call, now) else self._others
         outcome: Any

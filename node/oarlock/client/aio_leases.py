@@ -10,7 +10,7 @@ import time
 from collections.abc import Coroutine
 from functools import partial
 from types import TracebackType
-from typing import Any, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 
 from oarlock.client.calls import Calls
 from oarlock.client.cancellation import Cancellation, check_type
@@ -18,15 +18,13 @@ from oarlock.client.lease_lifecycle import INTERRUPTED_SECONDS, LeaseLifecycle, 
 from oarlock.client.retries import Steps
 from oarlock.client.with_blocks import LeaseBlock, LockBlock
 
-T = TypeVar("T")
-
 
 class AsyncStepRunner(Protocol):
     _calls: Calls
     _background: set[asyncio.Task[Any]]
 
-    def run(self, steps: Steps[T], cancel: Cancellation | None = None) -> Coroutine[Any, Any, T]: ...
-    def _run_even_if_closed(self, steps: Steps[T]) -> Coroutine[Any, Any, T]: ...
+    def run[T](self, steps: Steps[T], cancel: Cancellation | None = None) -> Coroutine[Any, Any, T]: ...
+    def _run_even_if_closed[T](self, steps: Steps[T]) -> Coroutine[Any, Any, T]: ...
 
 
 class Lease(LeaseBlock):

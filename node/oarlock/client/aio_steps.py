@@ -6,7 +6,7 @@ Each attempt runs in its own asyncio task.
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 
@@ -15,8 +15,6 @@ from oarlock.client.cancellation import Cancellation, on_cancel, raise_if_cancel
 from oarlock.client.http_requests import with_body
 from oarlock.client.pools import Pools
 from oarlock.client.retries import AttemptResult, AttemptStep, Steps
-
-T = TypeVar("T")
 
 
 async def perform[T](

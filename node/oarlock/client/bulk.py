@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from oarlock.client import operations
 from oarlock.client.batches import MAX_BYTES, Batch, BatchSupport, Outcome
@@ -13,8 +13,6 @@ from oarlock.client.responses import Item, is_temporary
 from oarlock.client.retries import Steps
 from oarlock.client.txn_buffer import TxnBuffer
 from oarlock.errors import BulkError, Error, Lost
-
-T = TypeVar("T")
 
 MAX_CALLS = 1000  # the members' limit for one batch
 
@@ -63,7 +61,7 @@ class Bulk:
             (yield from self._write(names, (operations.delete(self._client, key, None, fence) for key in names)))
         )
 
-    def _write(self, keys: Sequence[str], calls: Iterable[Call[T]]) -> Steps[list[T]]:
+    def _write[T](self, keys: Sequence[str], calls: Iterable[Call[T]]) -> Steps[list[T]]:
         """Returns the results. Stops sending after an error that the remaining keys would get too."""
         results: list[T] = []
         failures: dict[str, Error] = {}
@@ -94,7 +92,7 @@ class Bulk:
             raise _summary(failures, len(keys))
         return results
 
-    def _groups(self, calls: Iterable[Call[T]]) -> Iterator[list[Call[T]]]:
+    def _groups[T](self, calls: Iterable[Call[T]]) -> Iterator[list[Call[T]]]:
         """A call that cannot be merged forms a group of its own."""
         group: list[Call[T]] = []
         size = 0

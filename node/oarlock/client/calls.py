@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable
 from functools import cached_property
 from math import inf
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 import httpx
 
@@ -46,7 +46,6 @@ from oarlock.errors import Error, Lost
 
 __all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "FenceSource", "KeyListing", "LockEntry", "uuid7"]
 
-T = TypeVar("T")
 
 TIMEOUT_SECONDS = 10.0
 # A keepalive or a release gets this many attempts per TTL, so that it reaches a healthy member before the lease
@@ -166,7 +165,7 @@ class Calls:
         """Works like `listing`, but reads no values."""
         return self._pages({"prefix": prefix, "keys_only": "true", **_revision_parameters(revision)}, key_infos_of)
 
-    def _pages(
+    def _pages[T](
         self, parameters: dict[str, str], convert: Callable[[Page], list[T]], *, only_first: bool = False
     ) -> Steps[tuple[list[T], int, str]]:
         items: list[T] = []

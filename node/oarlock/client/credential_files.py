@@ -12,14 +12,12 @@ import ssl
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from oarlock.base.credentials_directory import HOW_TO_SUPPLY, Directory
 from oarlock.base.text import decode_text
 from oarlock.client.endpoints import parse_urls
 from oarlock.tls import TlsError, load_pair, pem
-
-T = TypeVar("T")
 
 NAMES = ("endpoint", "ca.crt", "token", "tls.crt", "tls.key")
 
@@ -110,7 +108,7 @@ def read_contents(files: Files, last: Contents, *, was_rejected: bool = False) -
 def _read_once(files: Files, last: Contents, was_rejected: bool) -> Contents:
     problems: list[CredentialsError | TlsError] = []
 
-    def value(path: Path | None, parse: Callable[[Path], T], if_unusable: T, if_missing: T) -> T:
+    def value[T](path: Path | None, parse: Callable[[Path], T], if_unusable: T, if_missing: T) -> T:
         try:
             return if_missing if path is None or (files.are_optional and _is_missing(path)) else parse(path)
         except (CredentialsError, TlsError) as error:

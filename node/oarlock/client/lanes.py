@@ -18,7 +18,7 @@ they are urgent or last long.
 
 import time
 from collections import deque
-from typing import Any, TypeVar
+from typing import Any
 
 from oarlock.client.batches import MAX_BYTES, Batch, BatchSupport
 from oarlock.client.calls import Calls
@@ -26,8 +26,6 @@ from oarlock.client.operations import Call
 from oarlock.client.responses import is_temporary
 from oarlock.client.retries import AttemptStep, Steps
 from oarlock.errors import Error
-
-T = TypeVar("T")
 
 MAX_RUNNING = 16
 MAX_MERGED_CALLS = 256
@@ -111,7 +109,7 @@ class Lane:
     def finish(self, flight: Flight) -> None:
         self._flights.discard(flight)
 
-    def observe(self, flight: Flight, steps: Steps[T]) -> Steps[T]:
+    def observe[T](self, flight: Flight, steps: Steps[T]) -> Steps[T]:
         """Performs `steps`, and records each definitive response, such as one page of a long list."""
         try:
             step = next(steps)

@@ -7,7 +7,7 @@ rejects a whole batch for one value of the wrong JSON type, so a call with an un
 import base64
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
 
@@ -16,8 +16,6 @@ from oarlock.client.encoding import to_bytes
 from oarlock.client.responses import Item
 from oarlock.client.retries import Steps
 from oarlock.client.txn_buffer import TxnBuffer
-
-T = TypeVar("T")
 
 MAX_MERGED_BYTES = 16 * 1024  # A larger key and value would delay the other calls of a batch.
 MAX_NUMBER = 2**63 - 1

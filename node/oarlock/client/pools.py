@@ -17,9 +17,6 @@ import os
 import time
 from collections import deque
 from collections.abc import Callable, Hashable
-from typing import TypeVar
-
-H = TypeVar("H")
 
 IDLE_SECONDS = 5.0  # httpx does not reuse a connection that has been idle for longer
 

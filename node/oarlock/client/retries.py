@@ -25,7 +25,7 @@ import contextlib
 import secrets
 import time
 from collections.abc import Callable, Generator
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import httpx
 
@@ -44,8 +44,6 @@ from oarlock.client.responses import (
     verification_error,
 )
 from oarlock.errors import Compacted, Error, Lost
-
-T = TypeVar("T")
 
 CONNECT_SECONDS = 2.0
 ATTEMPT_SECONDS = 2.0

@@ -7,7 +7,7 @@ import os
 import threading
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar, overload
+from typing import Any, Concatenate, Literal, Self, overload
 
 import httpx
 
@@ -35,9 +35,6 @@ from oarlock.client.with_blocks import fence_of, lease_id
 from oarlock.errors import Canceled, Error
 
 __all__ = ["Client", "Lease", "Lock", "Term", "Transaction"]
-
-T = TypeVar("T")
-P = ParamSpec("P")
 
 
 class Client:
@@ -276,7 +273,7 @@ class Client:
     @overload
     def watch_query(self, query: str, /, **named: Any) -> Generator[Any]: ...
     @overload
-    def watch_query(
+    def watch_query[T, **P](
         self, query: Callable[Concatenate[Any, P], T], /, *arguments: P.args, **named: P.kwargs
     ) -> Generator[T]: ...
     def watch_query(self, query: str | Callable[..., Any], /, *arguments: Any, **named: Any) -> Generator[Any]:
@@ -297,7 +294,7 @@ class Client:
         """
         return self._follow(LiveQueryState(self._calls, query, arguments, named))
 
-    def _follow(self, watch: StreamState[T], cancel: Cancellation | None = None) -> Generator[T]:
+    def _follow[T](self, watch: StreamState[T], cancel: Cancellation | None = None) -> Generator[T]:
         while True:
             try:
                 yield from self.run(watch.prepare(), cancel)
@@ -309,7 +306,7 @@ class Client:
                 raise_if_canceled(cancel)
                 watch.ended(None)
 
-    def _stream(self, watch: StreamState[T], cancel: Cancellation | None) -> Iterator[T]:
+    def _stream[T](self, watch: StreamState[T], cancel: Cancellation | None) -> Iterator[T]:
         pid, transport, step = os.getpid(), self._pools.create(), watch.request()
         response = pieces = None
         try:
@@ -330,11 +327,11 @@ class Client:
                 inherited.append((transport, response, pieces))
 
     @overload
-    def transaction(
+    def transaction[T, **P](
         self, work: Callable[Concatenate[Transaction, P], T], *, fence: FenceSource | None = None
     ) -> Callable[P, T]: ...
     @overload
-    def transaction(
+    def transaction[**P, T](
         self, *, fence: FenceSource | None = None
     ) -> Callable[[Callable[Concatenate[Transaction, P], T]], Callable[P, T]]: ...
     def transaction(
@@ -432,7 +429,7 @@ class Client:
     @overload
     def do(self, command: str, /, **named: Any) -> Any: ...
     @overload
-    def do(self, command: Callable[Concatenate[Any, P], T], /, *arguments: P.args, **named: P.kwargs) -> T: ...
+    def do[T, **P](self, command: Callable[Concatenate[Any, P], T], /, *arguments: P.args, **named: P.kwargs) -> T: ...
     def do(self, command: Method, /, *arguments: Any, **named: Any) -> Any:
         """Runs a command of a custom state machine, and returns its result. The command is applied at most once.
 
@@ -467,7 +464,7 @@ class Client:
     @overload
     def query(self, query: str, /, **named: Any) -> Any: ...
     @overload
-    def query(self, query: Callable[Concatenate[Any, P], T], /, *arguments: P.args, **named: P.kwargs) -> T: ...
+    def query[T, **P](self, query: Callable[Concatenate[Any, P], T], /, *arguments: P.args, **named: P.kwargs) -> T: ...
     def query(self, query: Method, /, *arguments: Any, **named: Any) -> Any:
         """Runs a query of a custom state machine, and returns its result. The read is linearizable.
 
@@ -476,14 +473,14 @@ class Client:
         """
         return self.run(self._calls.query(query, named, arguments))
 
-    def run(self, steps: Steps[T], cancel: Cancellation | None = None) -> T:
+    def run[T](self, steps: Steps[T], cancel: Cancellation | None = None) -> T:
         """Runs a client call that is written as a generator of requests and pauses, and returns the call's result.
 
         This method is for internal use.
         """
         return self._performer.run(steps, self._pools.check_open, cancel)
 
-    def _call(self, call: Call[T]) -> T:
+    def _call[T](self, call: Call[T]) -> T:
         return self._lanes().run(call, self.run)
 
     def _lanes(self) -> ThreadLanes:
@@ -492,7 +489,7 @@ class Client:
             lanes = self._lanes_by_pid.setdefault(pid, ThreadLanes(self._calls, self._support))
         return lanes
 
-    def _run_even_if_closed(self, steps: Steps[T]) -> T:
+    def _run_even_if_closed[T](self, steps: Steps[T]) -> T:
         return self._performer.run(steps, lambda: None)
 
 

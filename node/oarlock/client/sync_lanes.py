@@ -14,7 +14,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from oarlock.client.batches import BatchSupport, Outcome
 from oarlock.client.calls import Calls
@@ -22,8 +22,6 @@ from oarlock.client.lanes import Flight, Lane
 from oarlock.client.operations import ALONE, Call
 from oarlock.client.retries import Steps
 from oarlock.client.turns import Turn, Turns
-
-T = TypeVar("T")
 
 
 class _Alarm:
@@ -66,7 +64,7 @@ class ThreadLanes:
         self._calling: set[int] = set()  # A finalizer may make a call while its thread is inside `run`.
         self.turns = Turns()
 
-    def run(self, call: Call[T], perform: Callable[[Steps[Any]], Any]) -> T:
+    def run[T](self, call: Call[T], perform: Callable[[Steps[Any]], Any]) -> T:
         thread, now, result = threading.get_ident(), time.monotonic(), ALONE
         if (
             thread != threading.main_thread().ident

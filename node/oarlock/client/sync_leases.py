@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 from types import TracebackType
-from typing import Any, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 
 from oarlock.client.calls import Calls
 from oarlock.client.cancellation import Cancellation, check_type
@@ -21,14 +21,12 @@ from oarlock.client.lease_lifecycle import INTERRUPTED_SECONDS, LeaseLifecycle, 
 from oarlock.client.retries import Steps
 from oarlock.client.with_blocks import LeaseBlock, LockBlock
 
-T = TypeVar("T")
-
 
 class StepRunner(Protocol):
     _calls: Calls
 
-    def run(self, steps: Steps[T], cancel: Cancellation | None = None) -> T: ...
-    def _run_even_if_closed(self, steps: Steps[T]) -> T: ...
+    def run[T](self, steps: Steps[T], cancel: Cancellation | None = None) -> T: ...
+    def _run_even_if_closed[T](self, steps: Steps[T]) -> T: ...
 
 
 class RenewalThread:

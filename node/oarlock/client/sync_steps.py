@@ -14,7 +14,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 
@@ -24,7 +24,6 @@ from oarlock.client.http_requests import with_body
 from oarlock.client.pools import Pools, inherited
 from oarlock.client.retries import AttemptResult, AttemptStep, Steps
 
-T = TypeVar("T")
 type _Replies = queue.SimpleQueue[AttemptResult | Exception | None]  # None only ends the wait.
 
 
@@ -33,7 +32,7 @@ class StepExecutor:
         self._pools = pools
         self._latency = float("inf")  # the duration of the latest attempt in seconds; infinite if it timed out
 
-    def run(self, steps: Steps[T], check: Callable[[], None], cancel: Cancellation | None = None) -> T:
+    def run[T](self, steps: Steps[T], check: Callable[[], None], cancel: Cancellation | None = None) -> T:
         """Performs the attempts and pauses that `steps` yields, and returns the generator's result.
 
         `check` is called between steps, and may raise an exception to abort the call. If an attempt is no longer

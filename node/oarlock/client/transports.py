@@ -8,7 +8,6 @@
 """
 
 import ssl
-from typing import TypeVar
 
 import httpx
 
@@ -18,8 +17,6 @@ from oarlock.client.plaintext import AsyncPlaintextTransport, PlaintextTransport
 from oarlock.client.responses import ADVICE, verification_error
 from oarlock.client.retries import WRITE
 from oarlock.tls import REMEDIES
-
-H = TypeVar("H", PlaintextTransport, AsyncPlaintextTransport)
 
 
 class _Routing[H: (PlaintextTransport, AsyncPlaintextTransport)]:

@@ -11,12 +11,10 @@ from collections.abc import Mapping
 from decimal import Decimal
 from enum import Enum
 from numbers import Real
-from typing import Any, NamedTuple, Self, SupportsFloat, TypeVar
+from typing import Any, NamedTuple, Self, SupportsFloat
 
 from oarlock.client.encoding import to_base64, to_bytes
 from oarlock.client.responses import Item
-
-T = TypeVar("T")
 
 type Storable = str | bytes | bytearray | memoryview | SupportsFloat
 

@@ -1,15 +1,12 @@
 """Defines the objects that `Client.waiting` and `AsyncClient.waiting` return."""
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Concatenate, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, overload
 
 from oarlock.base.wait_time import checked_wait
 from oarlock.client.calls import Calls
 from oarlock.client.retries import Steps
 from oarlock.client.typed_calls import Method
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 class Waiting:
@@ -24,7 +21,7 @@ class Waiting:
     @overload
     def do(self, command: str, /, **named: Any) -> Any: ...
     @overload
-    def do(self, command: Callable[Concatenate[Any, P], R], /, *arguments: P.args, **named: P.kwargs) -> R: ...
+    def do[R, **P](self, command: Callable[Concatenate[Any, P], R], /, *arguments: P.args, **named: P.kwargs) -> R: ...
     def do(self, command: Method, /, *arguments: Any, **named: Any) -> Any:
         """Works like `Client.do`, but raises `NotYet` only after the wait time has expired."""
         return self._run(self._calls.do(command, named, arguments, self._seconds))
@@ -42,7 +39,9 @@ class AsyncWaiting:
     @overload
     async def do(self, command: str, /, **named: Any) -> Any: ...
     @overload
-    async def do(self, command: Callable[Concatenate[Any, P], R], /, *arguments: P.args, **named: P.kwargs) -> R: ...
+    async def do[R, **P](
+        self, command: Callable[Concatenate[Any, P], R], /, *arguments: P.args, **named: P.kwargs
+    ) -> R: ...
     async def do(self, command: Method, /, *arguments: Any, **named: Any) -> Any:
         """Works like `AsyncClient.do`, but raises `NotYet` only after the wait time has expired.
 

@@ -10,7 +10,7 @@ import logging
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 import msgspec
@@ -44,8 +44,6 @@ from oarlock.client.retries import (
     most_informative,
 )
 from oarlock.errors import Compacted, Error
-
-T = TypeVar("T")
 
 log = logging.getLogger("oarlock.client")
 

@@ -19,7 +19,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import groupby
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -28,7 +28,6 @@ from oarlock.codec import canonical
 from oarlock.codec.node import Mismatch, Node
 from oarlock.codec.types.traversal import Traversal
 
-T = TypeVar("T")
 Size = Annotated[int, msgspec.Meta(ge=0, le=sys.maxsize)]
 
 MAX_HEADER_BYTES: Final = 8000  # nginx and Apache limit a header to 8 KiB by default.

@@ -7,6 +7,8 @@ import typing
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
+from oarlock.codec.annotations import own_annotations
+
 UNRESOLVED: Any = object()
 """Stands in for an annotation if the client cannot resolve a name in that annotation."""
 
@@ -54,9 +56,7 @@ def class_hints(cls: type, arguments: tuple[Any, ...], names: list[str]) -> dict
     }
     hints: dict[str, Any] = {}
     for owner in cls.__mro__:
-        own = {
-            name: hint for name, hint in inspect.get_annotations(owner).items() if name in names and name not in hints
-        }
+        own = {name: hint for name, hint in own_annotations(owner).items() if name in names and name not in hints}
         if own:
             namespace = {owner.__name__: owner, **vars(owner), **module_namespace(owner)}
             # A TypedDict copies the annotations of its bases, which are not in its MRO.
@@ -94,7 +94,7 @@ def function_hints(function: Callable[..., Any], scope: Mapping[str, Any]) -> di
     if isinstance(unwrapped, types.FunctionType):
         namespace |= inspect.getclosurevars(unwrapped).nonlocals
     hints = {}
-    for name, annotation in inspect.get_annotations(function).items():
+    for name, annotation in own_annotations(function).items():
         try:
             hints[name] = evaluate(annotation, namespace)
         except NameError:

@@ -7,6 +7,7 @@ import copy
 import decimal
 import inspect
 import re
+from annotationlib import Format
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Annotated, Any
@@ -87,7 +88,7 @@ class Signature:
         if any(check(function) for check in checks):
             raise TypeError("a command or query must be a regular function, without `async` or `yield`")
         types = hints.function_hints(function, scope)
-        self._signature = inspect.signature(function)
+        self._signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
         parameters = list(self._signature.parameters.values())[1:]
         self._positional = [parameter.name for parameter in parameters if parameter.kind is not parameter.KEYWORD_ONLY]
         self._keyword_only = [parameter.name for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY]

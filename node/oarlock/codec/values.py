@@ -8,7 +8,7 @@
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -24,8 +24,6 @@ from oarlock.codec.types.records import Record
 from oarlock.codec.types.removal import is_mark
 from oarlock.codec.types.scalars import Constants
 from oarlock.codec.wire import MAX_DEPTH
-
-T = TypeVar("T")
 
 _VERIFYING = Mode(quick=True, verifying=True)
 

@@ -5,15 +5,13 @@ An application keeps its `Member` for as long as it is imported, so a test repla
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager
-from typing import Any, TypeVar
+from typing import Any
 
 from oarlock.embedded.calls import Calls
 from oarlock.embedded.host_server import HostServer
 from oarlock.embedded.live_queries import LiveQueries
 from oarlock.embedded.node_runner import NodeRunner
 from oarlock.runtime.node import Node
-
-T = TypeVar("T")
 
 
 class Backend:
@@ -30,15 +28,15 @@ class Backend:
     async def stop(self) -> None:
         await self.runner.stop()
 
-    def run(self, work: Coroutine[Any, Any, T]) -> Awaitable[T]:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> Awaitable[T]:
         """Runs `work` on the member's event loop."""
         return work
 
-    def iterate(self, items: AsyncGenerator[T]) -> AsyncGenerator[T]:
+    def iterate[T](self, items: AsyncGenerator[T]) -> AsyncGenerator[T]:
         """Runs the generator `items` on the member's event loop."""
         return items
 
-    def inspect(self, read: Callable[[Node], T]) -> T:
+    def inspect[T](self, read: Callable[[Node], T]) -> T:
         """Calls `read` on the member's event loop."""
         return read(self.runner.running_node())
 

@@ -16,7 +16,7 @@ import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from oarlock.base.event_logging import log
 from oarlock.base.wait_time import checked_wait
@@ -53,7 +53,6 @@ LAST_ATTEMPT_SECONDS = 0.5
 CHECK_SECONDS = 0.25  # how often a pending command checks whether the leader has changed
 _KEY = re.compile(r"[!-~]{1,255}")
 
-M = TypeVar("M", bound=Machine)
 
 VIEW_CLOSED = (
     "this view of the state is closed; read it only inside `async with member.read()`, and do not `await` there"

@@ -15,7 +15,7 @@ import tempfile
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from oarlock.embedded.backend import Backend
 from oarlock.embedded.calls import VIEW_CLOSED
@@ -28,8 +28,6 @@ from oarlock.runtime.lifecycle.participation import Stage
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import TEST_TUNING, NodeSettings
 from oarlock.typed import TypedMachine
-
-T = TypeVar("T")
 
 URL = "http://isolated.invalid:2380"  # RFC 2606 reserves this domain.
 START_SECONDS = 60.0
@@ -120,10 +118,10 @@ class IsolatedBackend(Backend):
         with suppress(Error):  # The test has already ended.
             self.inspect(lambda _: self.runner.set_draining(not is_running))
 
-    def run(self, work: Coroutine[Any, Any, T]) -> Awaitable[T]:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> Awaitable[T]:
         return self.thread.submit(work)
 
-    async def iterate(self, items: AsyncGenerator[T]) -> AsyncGenerator[T]:
+    async def iterate[T](self, items: AsyncGenerator[T]) -> AsyncGenerator[T]:
         async def next_item() -> T:
             return await anext(items)  # The member's loop starts the generator, so it also closes it when it is freed.
 
@@ -131,7 +129,7 @@ class IsolatedBackend(Backend):
             while True:
                 yield await self.run(next_item())
 
-    def inspect(self, read: Callable[[Node], T]) -> T:
+    def inspect[T](self, read: Callable[[Node], T]) -> T:
         return self.thread.inspect(read)
 
     @asynccontextmanager

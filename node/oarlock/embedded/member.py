@@ -9,7 +9,7 @@ import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
-from typing import Any, Concatenate, Literal, ParamSpec, TypeVar
+from typing import Any, Concatenate, Literal
 from urllib.parse import urlsplit
 
 from starlette.requests import Request
@@ -45,10 +45,6 @@ from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.calls import accepts_command_keyword
 from oarlock.typed.failed_timers import AsyncFailedTimers
 from oarlock.typed.user_errors import plain_rejection, retry_after_ms
-
-M = TypeVar("M", bound=Machine)
-P = ParamSpec("P")
-R = TypeVar("R")
 
 REQUEST_SECONDS = 5.0
 
@@ -275,7 +271,7 @@ class Member[M: Machine]:
     # -- commands and reads -------------------------------------------------------------------------------------------
 
     @accepts_command_keyword
-    async def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    async def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Replicates a command, waits until it has been applied, and returns its result.
 
         `command` is a `@command` method of the state machine's class, as in `await member.do(Bank.open, "ann", 100)`.
@@ -319,7 +315,7 @@ class Member[M: Machine]:
         """
         return Waiting(self._backends, "", seconds)
 
-    async def query(self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    async def query[R, **P](self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Runs a `@query` method and returns its result, as in `await member.query(Bank.balance, "ann")`.
 
         The query is linearizable, so it sees every command that was acknowledged before the call. If the leader
@@ -336,7 +332,7 @@ class Member[M: Machine]:
         result: R = await backend.run(backend.calls.query(query, arguments, named))
         return result
 
-    def watch_query(
+    def watch_query[R, **P](
         self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs
     ) -> AsyncGenerator[R]:
         """Yields the current result of a query, and then each new result. The iteration never ends by itself.
@@ -423,7 +419,7 @@ class Once[M: Machine]:
         self._backends, self._key = backends, key
 
     @accepts_command_keyword
-    async def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    async def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Works like `Member.do`, but uses the idempotency key that was passed to `once`.
 
         If a command already ran with that key within the last five minutes, this method returns the stored result
@@ -457,7 +453,7 @@ class Waiting[M: Machine]:
     def __init__(self, backends: Backends, key: str, seconds: float) -> None:
         self._backends, self._key, self._seconds = backends, key, checked_keyed_wait(key, seconds)
 
-    async def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    async def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Works like `Member.do`, but raises `NotYet` only after the wait time has expired."""
         backend = self._backends.current
         result: R = await backend.run(backend.calls.do(self._key, command, arguments, named, self._seconds))

@@ -23,7 +23,7 @@ import socket
 import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 from urllib.parse import urlsplit
 
 from oarlock.api.http.asgi import Receive, Scope, Send, respond_problem
@@ -36,7 +36,6 @@ from oarlock.peers.handshake import BadHandshake, split_url
 from oarlock.runtime.custom.queries.threads import QueryThread
 from oarlock.runtime.node import Node
 
-T = TypeVar("T")
 type _Replies = queue.SimpleQueue[tuple[object, BaseException | None]]  # receives one call's result or exception
 
 STOP_SECONDS = 25.0
@@ -121,7 +120,7 @@ class MemberThread:
             if thread.is_alive():
                 log.error("stop_timed_out", effect="the member has not stopped; acknowledged writes are durable")
 
-    def run(self, work: Callable[[], Awaitable[T]], *, seconds: float | None = None, changes: bool = False) -> T:
+    def run[T](self, work: Callable[[], Awaitable[T]], *, seconds: float | None = None, changes: bool = False) -> T:
         """Runs `work` on the member's event loop, and returns its result.
 
         If `work` has its own timeout, pass that timeout as `seconds`. This method then stops waiting shortly after the
@@ -154,7 +153,7 @@ class MemberThread:
             raise error
         return cast(T, result)
 
-    def inspect(self, read: Callable[[Node], T]) -> T:
+    def inspect[T](self, read: Callable[[Node], T]) -> T:
         """Calls `read` on the member's event loop."""
 
         async def on_loop() -> T:
@@ -162,7 +161,7 @@ class MemberThread:
 
         return self.run(on_loop, seconds=self._runner.timeout)
 
-    def submit(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
+    def submit[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
         """Runs `work` on the member's event loop, for a caller on a different event loop. Raises Error."""
         try:
             self._check_process()

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager
 from types import TracebackType
-from typing import Concatenate, ParamSpec, Self, TypeVar, cast
+from typing import Concatenate, Self, cast
 
 from oarlock.embedded import cluster_admin
 from oarlock.embedded.calls import Calls, checked_key, checked_keyed_wait
@@ -15,10 +15,6 @@ from oarlock.embedded.thread_view import ThreadViews
 from oarlock.runtime.node import Node
 from oarlock.typed import Machine
 from oarlock.typed.failed_timers import FailedTimers
-
-M = TypeVar("M", bound=Machine)
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 class ThreadedMember[M: Machine]:
@@ -88,7 +84,7 @@ class ThreadedMember[M: Machine]:
         """Works like `Member.ready`. After `timeout` seconds, it raises `Error` with the code `timeout`."""
         self._thread.run(lambda: self._runner.ready(timeout), seconds=timeout)
 
-    def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Replicates a command and returns its result, like `Member.do`."""
         return ThreadedOnce(self, "").do(command, *arguments, **named)
 
@@ -100,14 +96,14 @@ class ThreadedMember[M: Machine]:
         """Returns an object whose `do` method waits while the command raises `NotYet`, like `Member.waiting`."""
         return ThreadedWaiting(self, "", seconds)
 
-    def query(self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    def query[R, **P](self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Runs a linearizable query and returns its result, like `Member.query`."""
         # The time limit applies once to the wait for a thread, and once to the query itself.
         seconds = self._runner.timeout + 2 * self._runner.settings.query_timeout_seconds
         result: R = self._thread.run(lambda: self._calls.query(query, arguments, named), seconds=seconds)
         return result
 
-    def watch_query(
+    def watch_query[R, **P](
         self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs
     ) -> Generator[R]:
         """Yields the current result of a query, and then waits for each new result, like `Member.watch_query`."""
@@ -162,7 +158,7 @@ class ThreadedMember[M: Machine]:
         """Permanently removes this member from the cluster, like `Member.leave`."""
         self._thread.run(lambda: cluster_admin.leave(self._backends.current.node_with_peers()), changes=True)
 
-    def _inspect(self, read: Callable[[Node], R]) -> R:
+    def _inspect[R](self, read: Callable[[Node], R]) -> R:
         return self._thread.inspect(read)
 
 
@@ -172,7 +168,7 @@ class ThreadedOnce[M: Machine]:
     def __init__(self, member: ThreadedMember[M], key: str) -> None:
         self._member, self._key = member, key
 
-    def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Replicates a command with the idempotency key and returns its result, like `Once.do`."""
         member = self._member
         result: R = member._thread.run(
@@ -199,7 +195,7 @@ class ThreadedWaiting[M: Machine]:
     def __init__(self, member: ThreadedMember[M], key: str, seconds: float) -> None:
         self._member, self._key, self._seconds = member, key, checked_keyed_wait(key, seconds)
 
-    def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Works like `ThreadedMember.do`, but raises `NotYet` only after the wait time has expired."""
         member = self._member
         result: R = member._thread.run(

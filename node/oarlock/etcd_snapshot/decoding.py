@@ -1,6 +1,6 @@
 """Decodes the records in etcd's buckets. It performs no I/O, and raises DamagedSnapshot for an invalid record."""
 
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
@@ -15,9 +15,6 @@ MAX_INT64: Final = (1 << 63) - 1
 
 _VARINT, _LENGTH_DELIMITED = 0, 2
 _QUOTED_BYTES: Final = 200
-
-
-M = TypeVar("M", bound=Message)
 
 
 def decode_message[M: Message](message_type: type[M], record: bytes) -> M:

@@ -5,14 +5,13 @@ compared fields. An additional comparison then needs only a few operations per c
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from oarlock.kv.commands import Compare, Operator, RangeCompare, Target
 from oarlock.kv.leases.lease_ids import signed
 from oarlock.kv.reads.query import KeyValue
 
 type Field = int | bytes
-AnyCompare = TypeVar("AnyCompare", bound=Compare | RangeCompare)
 
 _EQUAL: Final = int(Operator.EQ)
 

@@ -9,14 +9,12 @@ cannot make a checked record look plain.
 
 import struct
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from google_crc32c import value
 
 from oarlock.machine.errors import RecordDamaged
-
-T = TypeVar("T")
 
 crc32c: Final[Callable[[bytes], int]] = value
 pack_checksum: Final[Callable[[int], bytes]] = struct.Struct("<I").pack

@@ -6,10 +6,7 @@ installed a check. Entries are never applied under a check, so an interruption c
 
 import threading
 from collections.abc import Callable
-from typing import Final, TypeVar, TypeVarTuple
-
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
+from typing import Final
 
 CHECK_STEPS: Final = 8
 """A loop whose steps are very short checks, or yields to the event loop, only once in this many steps."""

@@ -19,15 +19,12 @@ Details of safety rule 39 (duplicate processes):
 """
 
 from collections.abc import Callable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from oarlock.peers.handshake import Handshake, Process
 from oarlock.raft.types import NodeId
 
 MAX_TRACKED = 64  # At this limit, a new record replaces the oldest record: rule 33 (bounded resources).
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
 class _Suspect(NamedTuple):

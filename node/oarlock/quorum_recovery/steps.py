@@ -16,7 +16,7 @@ Any step can be interrupted at any point, and another caller can start it again 
 """
 
 from collections.abc import Collection, Generator, Iterable, Mapping
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from pydantic import BaseModel
 
@@ -37,8 +37,6 @@ from oarlock.wire.admin_models import (
 )
 
 BARRIER_SECONDS = 5
-
-T = TypeVar("T")
 
 
 class AdminCall(NamedTuple):

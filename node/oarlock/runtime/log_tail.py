@@ -19,7 +19,7 @@ Details of safety rule 48 (log tail):
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from oarlock.base.event_logging import log
 from oarlock.machine.errors import out_of_space
@@ -38,8 +38,6 @@ RELEASE_STEP_BYTES = 16 << 20
 RELEASE_PAUSE_SECONDS = 0.05
 SILENT_PEER_SECONDS = 60.0  # how long the log beyond the usual limits is kept for a peer that has stopped responding
 SNAPSHOT_RETRY_SECONDS = 60.0  # the interval between attempts to replace a snapshot whose log is damaged
-
-T = TypeVar("T")
 
 
 def spare_bytes(free_bytes: int, log_bytes: int, reserved_bytes: int) -> int:
@@ -166,7 +164,7 @@ class LogTail:
         self._context.metrics.wal_entries_read += len(entries)
         return entries
 
-    async def _in_thread(self, read: Callable[[], T], last: int) -> T:
+    async def _in_thread[T](self, read: Callable[[], T], last: int) -> T:
         """Runs a read that ends at or before the index `last`. Reports damage, and raises LogUnavailable."""
         while True:
             try:

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from functools import partial
 from hashlib import blake2b
 from time import perf_counter
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from oarlock.kv.commands import Fenced, encode
 from oarlock.kv.leases.lessor import LeaseRequest, encode_lease_request
@@ -23,8 +23,6 @@ from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded, Deadlines
 from oarlock.service.errors import ServiceError
 from oarlock.service.types import LINEARIZABLE, Freshness, Prepared, PreparedKeepalive, PreparedRead, PreparedWrite
-
-T = TypeVar("T")
 
 
 class Callback(Protocol):
@@ -75,7 +73,7 @@ class Consensus:
         else:
             node.read_for(callback)
 
-    async def run(self, context: RequestContext, operation: Prepared[T], freshness: Freshness = LINEARIZABLE) -> T:
+    async def run[T](self, context: RequestContext, operation: Prepared[T], freshness: Freshness = LINEARIZABLE) -> T:
         """Runs an operation in the calling task. `freshness` applies to reads."""
         if isinstance(operation, PreparedRead):
             await self.wait_until_fresh(context, freshness)
@@ -94,7 +92,7 @@ class Consensus:
         )
         return operation.finish(await self._wait(context.usage, proposed))
 
-    async def _wait(self, usage: RequestUsage, result: asyncio.Future[T]) -> T:
+    async def _wait[T](self, usage: RequestUsage, result: asyncio.Future[T]) -> T:
         """Waits for the cluster, and records that time, except for the part in which a write waited for admission."""
         started_at, queued_before = perf_counter(), usage.queue_seconds
         try:

@@ -10,9 +10,7 @@ pause lasted, or at most for one timeout.
 
 import asyncio
 from math import inf
-from typing import Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import Protocol
 
 TICK_SECONDS = 0.1  # the longest delay before an expired deadline is detected
 PAUSE_SECONDS = 0.5  # A timer that is later than this shows that the process was paused.
@@ -44,7 +42,7 @@ class Deadlines:
     def __len__(self) -> int:
         return len(self._waiting)
 
-    async def wait(self, future: asyncio.Future[T]) -> T:
+    async def wait[T](self, future: asyncio.Future[T]) -> T:
         """Returns the future's result, or raises its exception. Raises DeadlineExceeded after `seconds`."""
         if future.done():
             return future.result()

@@ -3,13 +3,11 @@
 import asyncio
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from time import perf_counter
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 from oarlock.runtime.sharing.memory import Grant, out_of_memory
 from oarlock.runtime.sharing.scheduler import Scheduler
 from oarlock.runtime.sharing.usage import RequestUsage
-
-T = TypeVar("T")
 
 type WaitForDisconnect = Callable[[], Coroutine[Any, Any, None]]
 """A coroutine function, supplied by the protocol, that returns when the client has disconnected."""

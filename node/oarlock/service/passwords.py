@@ -30,7 +30,7 @@ from functools import partial
 from hashlib import sha256
 from math import inf
 from time import perf_counter
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import bcrypt
 
@@ -41,8 +41,6 @@ from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.errors import ServiceError, invalid_argument
 from oarlock.service.long_operations import WaitForDisconnect, WaitingClient
-
-T = TypeVar("T")
 
 COST: Final = 10  # etcd's default
 MAX_PASSWORD_BYTES: Final = 72  # bcrypt ignores all further bytes.
@@ -166,7 +164,7 @@ class Passwords:
         if len(self._logins) > MAX_TOKENS:
             del self._logins[next(iter(self._logins))]
 
-    def _submit(self, compute: Callable[[], T], usage: RequestUsage, name: str) -> _Job[T]:
+    def _submit[T](self, compute: Callable[[], T], usage: RequestUsage, name: str) -> _Job[T]:
         source, connection = usage.account.connection_name, usage.account
         if not _has_room(len(self._queue), self._queued[source], self._queued[connection]):
             message = (
@@ -180,7 +178,7 @@ class Passwords:
             self._workers.add(asyncio.create_task(self._work()))
         return job
 
-    async def _wait(self, job: _Job[T], usage: RequestUsage, disconnect: WaitForDisconnect) -> T:
+    async def _wait[T](self, job: _Job[T], usage: RequestUsage, disconnect: WaitForDisconnect) -> T:
         if job.outcome is None or not job.outcome.done():
             if not usage.reserve(WAITING_BYTES):
                 raise out_of_memory()

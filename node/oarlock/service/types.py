@@ -2,15 +2,13 @@
 
 from collections.abc import Callable, Sequence
 from hashlib import sha256
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct, msgpack
 
 from oarlock.kv.commands import Compare
 from oarlock.machine import Result
 from oarlock.runtime.errors import RequestError
-
-T = TypeVar("T")
 
 
 class Freshness(Struct, frozen=True):

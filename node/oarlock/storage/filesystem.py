@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import ClassVar, Protocol, TypeVar
+from typing import ClassVar, Protocol
 
 from oarlock.base import system
 from oarlock.base.event_logging import log
@@ -37,8 +37,6 @@ FREE_SECONDS = 2.0
 FREE_SECONDS_BYTES = 256 << 20  # A larger file gets proportionally more time.
 _NO_FILE = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM))  # The process or the host cannot open more files.
 _NO_FILE_SECONDS = 0.1  # The delay between attempts to open a file.
-
-T = TypeVar("T")
 
 
 class FileSystem(Protocol):
@@ -264,7 +262,7 @@ class RealFiles:
         self._paths[handle] = path
         return handle
 
-    def _retry_open(self, path: Path, operation: Callable[[], T]) -> T:
+    def _retry_open[T](self, path: Path, operation: Callable[[], T]) -> T:
         has_warned = False
         while True:
             try:

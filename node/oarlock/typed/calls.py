@@ -6,11 +6,9 @@ import inspect
 import typing
 from collections.abc import Callable, Mapping
 from datetime import timedelta
-from typing import Any, Final, NamedTuple, TypeVar, overload
+from typing import Any, Final, NamedTuple, overload
 
 from oarlock.codec import Signature
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 _MARK: Final = "__oarlock__"
 MIN_PERIOD_SECONDS: Final = 0.01
@@ -25,7 +23,7 @@ class MethodMark(NamedTuple):
 @overload
 def command[F: Callable[..., Any]](function: F, /) -> F: ...
 @overload
-def command(*, since: int = 1, every: float | timedelta | None = None) -> Callable[[F], F]: ...
+def command[F: Callable[..., Any]](*, since: int = 1, every: float | timedelta | None = None) -> Callable[[F], F]: ...
 def command(
     function: Callable[..., Any] | None = None, /, *, since: int = 1, every: float | timedelta | None = None
 ) -> Any:

@@ -1,10 +1,10 @@
 """Defines `Context`, through which commands and queries access the time, a unique ID, random numbers and timers."""
 
-import random
 import secrets
 from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
 from hashlib import blake2b
+from random import Random
 from typing import Any, Protocol
 from uuid import UUID
 
@@ -43,7 +43,7 @@ class Context:
         """With a `seed`, all random values are repeatable. Without one, they come from a secret of this call."""
         self._index, self._time, self._wall_time, self.version = index, time, wall_time, version
         self._seed, self._is_repeatable, self._uuids = seed, seed is not None, 0
-        self._random: random.Random | None = None
+        self._random: Random | None = None
         self._scheduler: Scheduler | None = None
         self._was_timed = False  # whether the result may change although no row changes
         self._was_counted = False  # whether a query's result may change with every command
@@ -76,14 +76,14 @@ class Context:
         return self._index
 
     @property
-    def random(self) -> random.Random:
+    def random(self) -> Random:
         """A random number generator with a new secret seed for each call. In `LocalMember`, it is repeatable.
 
         Many outputs of one call reveal its other outputs, so create secrets with `uuid` or the module `secrets`.
         """
         self._was_counted = True
         if self._random is None:
-            self._random = random.Random(self._get_seed())
+            self._random = Random(self._get_seed())
         return self._random
 
     def uuid(self) -> UUID:

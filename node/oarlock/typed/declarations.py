@@ -8,13 +8,14 @@ import functools
 import inspect
 import sys
 import typing
-from annotationlib import Format, get_annotations
+from annotationlib import Format
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 import msgspec
 
+from oarlock.codec.annotations import own_annotations
 from oarlock.codec.types.removal import without_mark
 from oarlock.typed.calls import Call, mark_of
 from oarlock.typed.indexes.index import Index, IndexField
@@ -56,7 +57,7 @@ def own_declarations(cls: type, scope: Mapping[str, Any], *, in_mixin: bool) -> 
     `scope` has the local names that are visible where the class is defined.
     """
     declarations: dict[str, Declaration] = {}
-    for name, annotation in _own_annotations(cls).items():
+    for name, annotation in own_annotations(cls).items():
         with _name_attribute_in_errors(cls, name):
             declared, is_removed = without_mark(_evaluate_annotation(cls, annotation, scope))
             declaration = _annotated_declaration(cls, name, declared, in_mixin=in_mixin)
@@ -125,7 +126,7 @@ def _override_call(inherited: Call, function: Callable[..., Any]) -> Call:
 
     If the method has no annotations, or takes `*args` or `**kwargs`, it keeps the inherited signature.
     """
-    parameters = inspect.signature(function).parameters.values()
+    parameters = inspect.signature(function, annotation_format=Format.FORWARDREF).parameters.values()
     is_variadic = any(parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD) for parameter in parameters)
     is_regular = not inspect.iscoroutinefunction(function) and not inspect.isgeneratorfunction(function)
     if is_regular and (is_variadic or all(parameter.annotation is parameter.empty for parameter in parameters)):
@@ -167,20 +168,3 @@ def _evaluate_annotation(cls: type, declared: Any, scope: Mapping[str, Any]) -> 
     module = sys.modules.get(cls.__module__)
     # This evaluates the program's own source, as `typing.get_type_hints` does.
     return eval(declared, dict(vars(module)) if module else {}, dict(scope))  # noqa: S307
-
-
-def _own_annotations(cls: type) -> dict[str, Any]:
-    """Returns the annotations in the body of `cls`, without inherited ones.
-
-    If an annotation refers to a name that is not defined yet, it is returned as a string.
-    """
-    try:
-        return get_annotations(cls)
-    except NameError:
-        texts = get_annotations(cls, format=Format.STRING)
-        values = get_annotations(cls, format=Format.FORWARDREF)
-        return {name: texts[name] if _is_unresolved(value) else value for name, value in values.items()}
-
-
-def _is_unresolved(declared: Any) -> bool:
-    return isinstance(declared, typing.ForwardRef) or any(map(_is_unresolved, typing.get_args(declared)))

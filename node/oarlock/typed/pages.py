@@ -8,12 +8,8 @@ import base64
 import zlib
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TypeVar
 
 from oarlock.errors import Rejected
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 _CHECKSUM_BYTES = 4
 

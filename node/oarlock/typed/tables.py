@@ -7,7 +7,7 @@ import functools
 import json
 import typing
 from collections.abc import Iterator, MutableMapping
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from oarlock.codec import Codec, exact_schema_of, schema_of
 from oarlock.codec.legacy.fallback import LegacyFallbackCodec
@@ -16,15 +16,10 @@ from oarlock.typed.keys.key_prefixes import prefix_checker
 from oarlock.typed.rows.buffer import ABSENT, RowCodec, Rows
 from oarlock.typed.rows.source import end_of_table
 
-K = TypeVar("K")
-V = TypeVar("V")
-T = TypeVar("T")
-D = TypeVar("D")
-
 type Prefix = str | bytes | tuple[Any, ...]
 
 
-class Table(MutableMapping[K, V]):
+class Table[K, V](MutableMapping[K, V]):
     """A replicated, durable mapping that is sorted by key. Declare it as an annotation in a `Machine`:
 
         accounts: Table[str, int]
@@ -72,7 +67,7 @@ class Table(MutableMapping[K, V]):
     @overload
     def get(self, key: K, default: V, /) -> V: ...
     @overload
-    def get(self, key: K, default: D, /) -> V | D: ...
+    def get[D](self, key: K, default: D, /) -> V | D: ...
     def get(self, key: K, default: object = None, /) -> object:
         """Returns the value for `key`, or `default` if the table has no such row."""
         value = self._find(key)

@@ -7,7 +7,6 @@ record can never turn a protection off. See safety rule 64 (secure defaults).
 
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import TypeVar
 
 from pydantic import ValidationError
 
@@ -15,8 +14,6 @@ from .. import names
 from .base import Manifest, Model, ReadOnlyManifest
 from .network_policy import NetworkPolicySettings
 from .spec import Auth, Spec, Tls
-
-_Section = TypeVar("_Section", Tls, NetworkPolicySettings)
 
 
 class Security(Model):
@@ -65,8 +62,8 @@ def fill_omitted(stated: Security, earlier: Security) -> Security:
 
 
 def _fill_section[Section: (Tls, NetworkPolicySettings)](
-    stated: _Section | None, kept: _Section | None, *fields: str
-) -> _Section | None:
+    stated: Section | None, kept: Section | None, *fields: str
+) -> Section | None:
     if stated is None or kept is None:
         return stated or kept
     return stated.model_copy(update={name: getattr(kept, name) for name in fields if getattr(stated, name) is None})

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from datetime import datetime
-from typing import TypeVar
 
 import httpx
 import structlog
@@ -26,7 +25,6 @@ log = structlog.get_logger(__name__)
 
 PROGRESS_SECONDS = 2.0
 ProgressFetcher = Callable[[str], Awaitable[JobProgress | None]]
-_Parsed = TypeVar("_Parsed")
 
 
 async def observe_backups(
@@ -136,7 +134,7 @@ async def _list_if_served(kube: Kube, kind: str, namespace: str) -> list[Manifes
         return []
 
 
-def _parse_valid_objects[Parsed](listed: list[Manifest], read: Callable[[Manifest], _Parsed]) -> list[_Parsed]:
+def _parse_valid_objects[Parsed](listed: list[Manifest], read: Callable[[Manifest], Parsed]) -> list[Parsed]:
     objects = []
     for raw in listed:
         try:

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
@@ -19,7 +19,6 @@ from .job_protocol import JobOutcome, JobProgress
 from .schedules import translate_schedule
 
 VELERO_LABEL = "velero.io/restore-name"  # Velero sets it on every object that it restores.
-_Model = TypeVar("_Model", bound=BaseModel)
 
 
 class BackupRecord(BaseModel):
@@ -256,7 +255,7 @@ def parse_backup(raw: Manifest) -> Backup:
     )
 
 
-def _parse_model[Model: BaseModel](model: type[_Model], text: str | None) -> _Model | None:
+def _parse_model[Model: BaseModel](model: type[Model], text: str | None) -> Model | None:
     try:
         return model.model_validate_json(text) if text else None
     except ValidationError:

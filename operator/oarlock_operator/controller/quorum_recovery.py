@@ -10,7 +10,6 @@ Invariants:
 import re
 import secrets
 from collections.abc import Mapping
-from typing import TypeVar
 from urllib.parse import urlsplit
 
 from oarlock.cluster.remedies import NO_INTACT_MEMBER
@@ -37,8 +36,6 @@ from ..k8s.client import Kube
 from ..planner.actions import Recover, Reset, Unfreeze, Wait
 from ..state.observed import ObservedState, Pod
 from .eviction import ActionDeferred
-
-T = TypeVar("T")
 
 HARMLESS_CODES = ("idle", "removed")  # the error codes of members that have no vote and no data to recover
 

@@ -10,7 +10,6 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 from .. import names
 from ..api.base import Manifest
@@ -20,8 +19,6 @@ from .read_cache import Query, ReadCache
 
 MAX_CONCURRENT_READS = 16
 MAX_CONCURRENT_SCANS = 4  # A scan of all Pods can take many seconds, so it must not occupy the slot of a read.
-
-_Result = TypeVar("_Result")
 
 
 class DirectReadsNeeded(Exception):
@@ -46,7 +43,7 @@ def cached_reads() -> Iterator[None]:
         _poll_state.reset(token)
 
 
-async def poll[Result](attempt: Callable[[], Awaitable[_Result]]) -> _Result:
+async def poll[Result](attempt: Callable[[], Awaitable[Result]]) -> Result:
     """Runs `attempt` with cached reads. An attempt that needs to write is abandoned and repeated with direct reads.
 
     This is for reconciles that alternate between reading and writing. They must not catch DirectReadsNeeded.

@@ -11,12 +11,10 @@ import copy
 import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import TypeVar
 
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, _Directory, _Node, crash_at, healthy
 
 type Fingerprint = "tuple[tuple[str, Fingerprint | bytes], ...]"
-Promised = TypeVar("Promised")
 
 TEARS = (0.0, 0.4, 1.0)  # the fractions of an interrupted write that reach the file
 

@@ -18,7 +18,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Sequence
 from enum import Enum, StrEnum
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from tests.support.load.history_checker import Outcome, Read, Seen, Write
 
@@ -39,9 +39,6 @@ class Verdict(Enum):
 
 ILLEGAL = Verdict.ILLEGAL
 """`step` returns this for an impossible operation. None cannot be used, because it may be a valid state."""
-
-What = TypeVar("What", bound=Hashable)
-State = TypeVar("State", bound=Hashable)
 
 
 class Operation[What: Hashable](NamedTuple):
@@ -129,7 +126,7 @@ class _Timeline:
     A call precedes a return with the same time, because intervals are closed.
     """
 
-    def __init__(self, operations: Sequence[Operation[What]]) -> None:
+    def __init__[What: Hashable](self, operations: Sequence[Operation[What]]) -> None:
         events = sorted(
             [(one.begin, False, number) for number, one in enumerate(operations)]
             + [(one.end, True, number) for number, one in enumerate(operations)]

@@ -1,7 +1,6 @@
 """One core, and the test in the place of everyone else: it says what peers send, and sees all that comes out."""
 
 import random
-from typing import TypeVar
 
 from tests.support.raft.cluster import first_entry, node_id
 from tests.support.raft.invariants import check_basic
@@ -30,8 +29,6 @@ from oarlock.raft.types import (
     PlacedConfiguration,
     SnapshotMeta,
 )
-
-M = TypeVar("M", bound=Message)
 
 
 def command(index: int, term: int, data: bytes = b"x", time_ms: int = 0) -> Entry:
@@ -128,10 +125,10 @@ class Solo:
 
     # -- inputs
 
-    def give(self, kind: type[M], sender: str, term: int, *fields: object) -> None:
+    def give[M: Message](self, kind: type[M], sender: str, term: int, *fields: object) -> None:
         self.core.step(kind(node_id(sender), self.id, term, *fields), self.now)
 
-    def step(self, kind: type[M], sender: str, term: int, *fields: object) -> list[Message]:
+    def step[M: Message](self, kind: type[M], sender: str, term: int, *fields: object) -> list[Message]:
         self.give(kind, sender, term, *fields)
         return self.take()
 

@@ -12,7 +12,7 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Sequence
 from dataclasses import InitVar, dataclass, field
 from decimal import Decimal
-from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -24,7 +24,6 @@ from oarlock.codec import Codec
 from oarlock.codec.legacy.encoding import pack
 from oarlock.codec.wire import MAX_DEPTH
 
-T = TypeVar("T")
 BERLIN = ZoneInfo("Europe/Berlin")
 
 
@@ -53,7 +52,7 @@ class Box[T]:
 
 
 @dataclass
-class Boxes(Box[list[T]]):
+class Boxes[T](Box[list[T]]):
     more: Boxes[T] | None = None
 
 

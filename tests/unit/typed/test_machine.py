@@ -4,7 +4,7 @@ import dataclasses
 import datetime
 import functools
 import uuid
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import pytest
@@ -12,8 +12,6 @@ import pytest
 from oarlock import Machine, MachineError, Rejected, Table, Value, command, query
 from oarlock.errors import Error
 from oarlock.testing import LocalMember
-
-T = TypeVar("T")
 
 
 @dataclasses.dataclass

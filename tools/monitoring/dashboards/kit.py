@@ -8,7 +8,7 @@
 import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Literal, TypeVar
+from typing import Literal
 
 from grafana_foundation_sdk.builders import common as build_common
 from grafana_foundation_sdk.builders import dashboard as build
@@ -19,7 +19,6 @@ from tools.monitoring.dashboards.promql import EVERY, STEP
 SOURCE = dashboard.DataSourceRef(type_val="prometheus", uid="${datasource}")
 Colour = Literal["green", "orange", "red"]
 Panel = stat.Panel | timeseries.Panel | statetimeline.Panel
-P = TypeVar("P", stat.Panel, timeseries.Panel, statetimeline.Panel)
 
 
 @dataclass(frozen=True)

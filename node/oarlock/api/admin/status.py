@@ -6,7 +6,6 @@ the fields that have a different source or form.
 
 import math
 from collections.abc import Sequence
-from typing import TypeVar
 
 from pydantic import BaseModel
 
@@ -46,10 +45,8 @@ from oarlock.wire.admin_models import (
 )
 from oarlock.wire.client_models import ClientStatusResponse, ClusterMember, ClusterResponse
 
-_Model = TypeVar("_Model", bound=BaseModel)
 
-
-def _convert[Model: BaseModel](model: type[_Model], source: object, /, **given: object) -> _Model:
+def _convert[Model: BaseModel](model: type[Model], source: object, /, **given: object) -> Model:
     """Takes each field that is not `given` from `source`. A missing attribute is an error, and never gets a default."""
     return model(**{name: getattr(source, name) for name in model.model_fields if name not in given}, **given)
 

@@ -7,7 +7,7 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from fastapi import APIRouter, Depends, FastAPI, Request
 from fastapi.exceptions import RequestValidationError
@@ -30,8 +30,6 @@ from oarlock.runtime.node import Node
 from oarlock.runtime.replica.types import NO_CLIENT
 from oarlock.version import __version__
 from oarlock.wire.problem import Problem
-
-T = TypeVar("T")
 
 PROBLEM = "application/problem+json"
 PROBLEM_RESPONSE = {

@@ -1,7 +1,7 @@
 """Defines and encodes the responses that several routes of the key-value store share. The functions are pure."""
 
 import re
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import UNSET, Struct
@@ -48,9 +48,6 @@ class DeleteResponse(Struct):
 
     deleted: int
     revision: int
-
-
-K = TypeVar("K", bound=KeyResponse)
 
 
 def put_response(put: PutResult) -> Response:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from itertools import chain
 from time import perf_counter
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import asdict
@@ -16,8 +16,6 @@ from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.long_operations import Steps, run_steps
 from oarlock.wire.admin_models import name_of
 from oarlock.wire.load_models import DEFAULT_SECONDS, MAX_SECONDS, MIN_SECONDS, LoadRates, SlowRequestReport
-
-T = TypeVar("T")
 
 REPORT_PATH: Final = "/admin/load"
 

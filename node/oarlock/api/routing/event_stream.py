@@ -1,7 +1,7 @@
 """Sends the messages of a watch, an observed election or a live query as server-sent events or as lines of JSON."""
 
 from collections.abc import Callable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -71,9 +71,6 @@ def heartbeat_of(headers: Mapping[bytes, bytes]) -> int | None:
     if not header.isdigit() or len(header) > 2 or not 1 <= int(header) <= MAX_HEARTBEAT_SECONDS:
         raise bad_request(f"Oarlock-Heartbeat must be a whole number of seconds from 1 to {MAX_HEARTBEAT_SECONDS}")
     return int(header)
-
-
-S = TypeVar("S", bound=EventStream)
 
 
 def open_stream[S: EventStream](kind: type[S], app: RawApp, request: Request, accept: bytes = b"") -> S:

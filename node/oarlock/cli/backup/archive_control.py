@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import typer
 
@@ -15,7 +15,6 @@ from oarlock.cli.options import OutputOption, TimeoutOption
 from oarlock.cli.output import UNKNOWN, CommandError, Output, print_change, print_note
 from oarlock.object_store.interface import BackupStore, StoreError
 
-T = TypeVar("T")
 POLL_SECONDS = 1.0
 
 

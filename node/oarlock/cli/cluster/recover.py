@@ -6,7 +6,7 @@ command asks for confirmation before the one irreversible step, and it can be in
 
 import uuid
 from collections.abc import Collection, Mapping
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import httpx
 import typer
@@ -39,8 +39,6 @@ from oarlock.quorum_recovery.steps import (
     reset,
 )
 from oarlock.wire.admin_models import MemberModel, RecoverResponse, State, StatusResponse
-
-T = TypeVar("T")
 
 StatusReplies = Mapping[str, StatusResponse | AdminFailure]
 

@@ -3,13 +3,12 @@
 import inspect
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import MISSING
-from typing import Any, TypeVar, get_type_hints
+from typing import Any, get_type_hints
 
 import typer
 
 from oarlock.runtime.options import Section, declared_options
 
-T = TypeVar("T")
 Command = Callable[..., None]
 
 

@@ -4,7 +4,7 @@ import contextlib
 import sys
 import time
 from collections.abc import Callable
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 import typer
@@ -21,8 +21,6 @@ from oarlock.cli.top.load_layout import load_lines
 from oarlock.cli.top.source import ClusterSource
 from oarlock.errors import CallError
 from oarlock.wire.load_models import DEFAULT_SECONDS, MAX_SECONDS, MIN_SECONDS
-
-T = TypeVar("T")
 
 RETRY_SECONDS: Final = 0.5
 LOAD_INTERVAL_SECONDS: Final = 1.0

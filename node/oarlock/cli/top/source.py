@@ -1,7 +1,7 @@
 """Fetches the cluster overview or the load from the first member that provides it."""
 
 from collections.abc import Callable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 import httpx
 import msgspec
@@ -15,8 +15,6 @@ from oarlock.errors import CallError
 from oarlock.wire.admin_models import State
 from oarlock.wire.load_models import LoadResponse
 from oarlock.wire.overview_models import OverviewProblem, OverviewResponse
-
-T = TypeVar("T")
 
 TIMEOUT_SECONDS: Final = 5.0  # A member responds within about four seconds, even if its peers do not.
 
@@ -49,7 +47,7 @@ class ClusterSource:
     def load(self, seconds: int) -> LoadResponse:
         return next(self._responses("load", {"seconds": seconds}, msgspec.json.Decoder(LoadResponse).decode))
 
-    def _responses(self, api: str, query: dict[str, int], parse: Callable[[bytes], T]) -> Iterator[T]:
+    def _responses[T](self, api: str, query: dict[str, int], parse: Callable[[bytes], T]) -> Iterator[T]:
         """Yields the response of each endpoint that provides one. The next call starts where this call was left.
 
         Raises CallError if every endpoint fails. If a member returned an error response, that error is raised rather
@@ -67,7 +65,7 @@ class ClusterSource:
         if len(errors) == len(self._urls):
             raise next((error for error in errors if error.problem), errors[0])
 
-    def _fetch_from(self, url: str, api: str, query: dict[str, int], parse: Callable[[bytes], T]) -> T:
+    def _fetch_from[T](self, url: str, api: str, query: dict[str, int], parse: Callable[[bytes], T]) -> T:
         try:
             with self._client.connection(TIMEOUT_SECONDS) as http:
                 response = http.get(f"{url}/v1/{api}", params=query)

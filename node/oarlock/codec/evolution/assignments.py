@@ -7,6 +7,7 @@ ignores the field. It cannot observe a constructor that is not Python code, such
 
 import inspect
 import sys
+from annotationlib import Format
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from types import FrameType
@@ -30,7 +31,7 @@ class Assignments:
             self._fields.setdefault(part.cls, {})[part.name] = part.field
         constructors = {cls: inspect.getattr_static(cls, "__init__") for cls in self._fields}
         self._constructors = {
-            cls: (function.__code__, inspect.signature(function).parameters)
+            cls: (function.__code__, inspect.signature(function, annotation_format=Format.FORWARDREF).parameters)
             for cls, function in constructors.items()
             if inspect.isfunction(function)
         }

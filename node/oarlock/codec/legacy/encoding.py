@@ -22,14 +22,12 @@ import types
 import typing
 import uuid
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
 from oarlock.codec.legacy.schema import schema_of
 from oarlock.codec.wire import MAX_DEPTH
-
-T = TypeVar("T")
 
 _encoder = msgspec.msgpack.Encoder()
 

@@ -18,15 +18,12 @@ import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, suppress
-from typing import Any, Final, Protocol, TypeVar, TypeVarTuple
+from typing import Any, Final, Protocol
 
 from oarlock.machine import Environment, Trees
 from oarlock.machine.interruption import ReadInterrupted, current, never
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
-
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
 
 BUDGET_SECONDS: Final = 0.003
 THREADS: Final = 8
@@ -72,7 +69,7 @@ class ColdRead(Exception):
     def __init__(self, reads: ColdReads, read: Callable[[Trees], object]) -> None:
         self._reads, self._read = reads, read
 
-    async def retry(self, repeat: Callable[[], T]) -> T:
+    async def retry[T](self, repeat: Callable[[], T]) -> T:
         """Loads the pages, and returns `repeat()`, whose reads are not interrupted."""
         self._drop_frames()
         await self._reads.loader.load(self._read)
@@ -104,7 +101,7 @@ class ColdReads:
         self.loader, self._budget = loader, FaultBudget(host)
         self._check: Callable[[], None] = self._budget.check
 
-    def attempt(self, read: Callable[[Trees, *Arguments], T], trees: Trees, *arguments: *Arguments) -> T:
+    def attempt[T, *Arguments](self, read: Callable[[Trees, *Arguments], T], trees: Trees, *arguments: *Arguments) -> T:
         """Returns `read(trees, *arguments)`, or raises ColdRead. Every get calls this, so it avoids further calls."""
         budget, current.check = self._budget, self._check
         try:
@@ -116,7 +113,7 @@ class ColdReads:
         finally:
             current.check = never
 
-    async def run(
+    async def run[T, *Arguments](
         self,
         read: Callable[[Trees, *Arguments], T],
         reader: Callable[[], AbstractContextManager[Trees]],
@@ -132,7 +129,7 @@ class ColdReads:
         with reader() as trees:
             return read(trees, *arguments)
 
-    def uninterrupted(self, function: Callable[[], T]) -> T:
+    def uninterrupted[T](self, function: Callable[[], T]) -> T:
         self._check = never
         try:
             return function()

@@ -22,7 +22,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
@@ -63,7 +63,6 @@ class Durable(Struct, frozen=True):
 
 
 type Item = "Submission | Callable[[], None] | None"
-T = TypeVar("T")
 
 
 class WalThread:
@@ -126,7 +125,7 @@ class WalThread:
         self.put(_noop if frees_space else run)
         return future
 
-    def inspect(self, view: Callable[[Wal], T]) -> T:
+    def inspect[T](self, view: Callable[[Wal], T]) -> T:
         """Calls `view(wal)` on the caller's thread, and returns the result.
 
         Unlike `call`, this method is not delayed by a write that waits for disk space.
@@ -260,7 +259,7 @@ class WalThread:
             self._set_disk_full(full=False)
         return not is_complete
 
-    def _timed(self, work: Callable[..., T], *arguments: int) -> T:
+    def _timed[T](self, work: Callable[..., T], *arguments: int) -> T:
         """Runs `work`, and reports its end if it was slow. An append that waits behind it would otherwise seem hung."""
         started_at = self._clock()
         result = work(*arguments)

@@ -7,7 +7,6 @@ import asyncio
 import contextlib
 import functools
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from oarlock.base.event_logging import log
 from oarlock.machine import errors as machine_errors
@@ -23,8 +22,6 @@ from oarlock.runtime.startup.log_summary import LogSummary, read_log_summary, su
 from oarlock.runtime.startup.repair_jump import recover_with_jump
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.errors import Corrupt
-
-T = TypeVar("T")
 
 # If a command hung, the member waits this long before replaying it, so that a user can read the remedy in the status.
 HOLD_SECONDS = 30.0
@@ -108,7 +105,7 @@ class Opener:
         recovered.close()
         return Copy(origin, summary)
 
-    async def _retry_until_space(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def _retry_until_space[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Runs `work`, and retries it while the host is out of disk space or other resources.
 
         If this task is canceled, it waits for `work` and closes the files that `work` opened. This ensures that no

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar
+from typing import Any
 
 from oarlock.base.event_logging import log
 from oarlock.peers.transport import Transport
@@ -37,8 +37,6 @@ from oarlock.runtime.lifecycle.participation import (
 from oarlock.runtime.lifecycle.parts import Parts
 from oarlock.runtime.startup.crash_recovery import StartupState
 from oarlock.runtime.startup.data_origin import foreign_origin
-
-T = TypeVar("T")
 
 HOUSEKEEPING_SECONDS = 1.0
 _FOR_JUMP = "to raise the revision after a repair"
@@ -238,7 +236,7 @@ class Lifecycle:
 
     # -- restarting -------------------------------------------------------------------------------------------------
 
-    def run_shielded(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
+    def run_shielded[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
         """Runs `work` to completion, even if the caller is canceled."""
         task = asyncio.create_task(work)
         self._shielded_tasks.add(task)
@@ -303,7 +301,7 @@ class Lifecycle:
             removed=False,
         )
 
-    async def replace_data(self, work: Callable[[], T], operation: str, problem: str) -> T:
+    async def replace_data[T](self, work: Callable[[], T], operation: str, problem: str) -> T:
         """Runs the blocking `work`, which replaces the data and the node ID. Call this inside `restarting`.
 
         Raises RequestError, whose message starts with `problem`. Unless a full disk has prevented every change, the

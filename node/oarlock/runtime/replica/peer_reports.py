@@ -6,7 +6,6 @@ result. The leader keeps reports from at most `PEERS_REMEMBERED` peers, and drop
 """
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from oarlock.peers.messages import Compared, Diverged, Report
 from oarlock.raft.core import Core
@@ -28,8 +27,6 @@ from oarlock.runtime.replica.state_hash_comparison import (
 )
 
 PEERS_REMEMBERED = 256
-
-T = TypeVar("T")
 
 
 class PeerReports:

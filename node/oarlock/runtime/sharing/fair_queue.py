@@ -11,9 +11,7 @@ Invariants:
 from collections import deque
 from collections.abc import Hashable
 from heapq import heappop, heappush, heapreplace
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 type Flow = tuple[Hashable, ...]
 """No flow may be the beginning of another flow."""

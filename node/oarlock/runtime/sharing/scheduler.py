@@ -20,12 +20,10 @@ from collections.abc import Callable, Sequence
 from contextvars import Context, copy_context
 from functools import partial
 from math import inf
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.sharing.fair_queue import FairQueue, Flow
-
-T = TypeVar("T")
 
 FEW_ITEMS: Final = 32
 STEP_SECONDS: Final = 0.001  # the intended duration of a step, and the smallest budget
@@ -70,7 +68,7 @@ class Scheduler:
         self.submit(flow, turn.resume_task)
         return turn
 
-    def for_each(self, flow: Flow, items: Sequence[T], work: Callable[[T], object]) -> None:
+    def for_each[T](self, flow: Flow, items: Sequence[T], work: Callable[[T], object]) -> None:
         """Does a short piece of work for each item, in order. Few items are handled now, and many in steps."""
         if len(items) <= FEW_ITEMS:
             for item in items:
@@ -78,7 +76,7 @@ class Scheduler:
         else:
             self.submit(flow, partial(self._continue_items, flow, deque(items), work))
 
-    def _continue_items(self, flow: Flow, items: deque[T], work: Callable[[T], object]) -> None:
+    def _continue_items[T](self, flow: Flow, items: deque[T], work: Callable[[T], object]) -> None:
         try:
             work(items.popleft())
             while items and self.has_time():

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar, TypeVarTuple, Unpack
+from typing import Unpack
 
 from oarlock.base.event_logging import log
 from oarlock.machine.errors import StateDamaged, convert_space_errors
@@ -23,9 +23,6 @@ from oarlock.runtime.state.files import copy_snapshot, require_space_for_copy
 from oarlock.runtime.state.state_file import StateFile
 from oarlock.storage.snapshots import SnapshotStore
 
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
-
 
 class Worker:
     """Runs functions in one thread, in the order of the calls."""
@@ -33,7 +30,7 @@ class Worker:
     def __init__(self, name: str) -> None:
         self._executor = ThreadPoolExecutor(1, thread_name_prefix=name)
 
-    async def run(self, function: Callable[[Unpack[Ts]], T], *args: *Ts) -> T:
+    async def run[T, *Ts](self, function: Callable[[Unpack[Ts]], T], *args: *Ts) -> T:
         with thread_failure_as_os_error():
             result = asyncio.get_running_loop().run_in_executor(self._executor, function, *args)
         return await result
@@ -69,7 +66,7 @@ class Inventory:
         if self.newest is None or meta.index >= self.newest.index:
             self.newest, self.used_at = meta, self._context.now()
 
-    async def change(self, function: Callable[[Unpack[Ts]], T], *args: *Ts) -> T:
+    async def change[T, *Ts](self, function: Callable[[Unpack[Ts]], T], *args: *Ts) -> T:
         """Runs a method of the store that adds or removes snapshots. The caller must hold `lock`."""
 
         def work() -> T:

@@ -18,7 +18,6 @@ import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
 
 from oarlock.base.event_logging import log
 from oarlock.machine.command import Result
@@ -33,8 +32,6 @@ from oarlock.runtime.state.durable_state import DurableState
 from oarlock.runtime.state.files import delete_state
 from oarlock.storage.checkpoint_record import Checkpoint
 from oarlock.storage.errors import is_full_disk
-
-T = TypeVar("T")
 
 LOG_POLL_SECONDS = 0.005
 RETRY_SECONDS = 0.5  # the interval between attempts while the host lacks disk space or threads
@@ -278,7 +275,7 @@ class Checkpointer:
         if self._context.halted:
             raise stopping()
 
-    async def _in_thread(self, step: Callable[[T], None], argument: T) -> None:
+    async def _in_thread[T](self, step: Callable[[T], None], argument: T) -> None:
         """Runs a step, and repeats it while a resource is exhausted.
 
         Overwriting the record needs free space on a copy-on-write file system.

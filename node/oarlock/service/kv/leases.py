@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from oarlock.kv import result_number
 from oarlock.kv.commands import GrantLease, RevokeLease, encode, numbers_of
@@ -16,8 +16,6 @@ from oarlock.service.context import RequestContext
 from oarlock.service.errors import check_ok, error_for
 from oarlock.service.txn.fences import check_keeps_lock
 from oarlock.service.types import LINEARIZABLE, STALE, Freshness, LeaseDetails, LeaseGrant, PreparedKeepalive
-
-T = TypeVar("T")
 
 PAGE_SIZE: Final = 1000  # the limit on the leases in one page, and on the keys that are listed for one lease
 
@@ -102,7 +100,7 @@ class Leases:
                 yield [lease for lease, record in records if record.is_ttl_key]
                 lease = records[-1][0]
 
-    async def _read(self, context: RequestContext, read: Callable[[Trees], T]) -> T:
+    async def _read[T](self, context: RequestContext, read: Callable[[Trees], T]) -> T:
         await self._consensus.wait_until_fresh(context, STALE)
         with self._node.environment.reader() as trees:
             return read(trees)

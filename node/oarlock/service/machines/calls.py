@@ -8,7 +8,7 @@ caller's token is checked for each attempt.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from oarlock.codec import InvalidArguments
 from oarlock.machine import Result, Status
@@ -32,8 +32,6 @@ from oarlock.typed.execution.timer_commands import TIMER_COMMANDS
 from oarlock.typed.log_entries import Wait, decode_failure
 from oarlock.typed.user_errors import contained_exits
 from oarlock.typed.versions.active_version import ActiveVersion
-
-T = TypeVar("T")
 
 MAX_WAIT_SECONDS: Final = 120.0
 """The maximum time that one request waits for a command that has raised NotYet.
@@ -63,7 +61,7 @@ class MachineCalls:
 
     # -- commands ---------------------------------------------------------------------------------------------------
 
-    def prepare(
+    def prepare[T](
         self,
         context: RequestContext,
         call: Call,

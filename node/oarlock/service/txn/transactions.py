@@ -13,7 +13,7 @@ Invariants:
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from oarlock import kv
 from oarlock.kv.commands import RangeCompare, RangePut, RangeTxn, Target, encode, numbers_of
@@ -34,8 +34,6 @@ from oarlock.service.txn.formats import LogFormat, with_new_leases
 from oarlock.service.txn.plans import TxnPlan, TxnRequest, check_key_length, check_permissions
 from oarlock.service.txn.results import TxnResult, decode_result
 from oarlock.service.types import PreparedWrite
-
-T = TypeVar("T")
 
 _SUCCESSES: Final = frozenset({int(Status.OK), int(Status.CREATED)})
 
@@ -61,7 +59,7 @@ class Transactions:
     def __init__(self, consensus: Consensus, reads: Ranges) -> None:
         self._consensus, self._node, self._reads = consensus, consensus.node, reads
 
-    def prepare_put(
+    def prepare_put[T](
         self, context: RequestContext, key: bytes, value: bytes, lease: int, respond: Callable[[int], T]
     ) -> PreparedWrite[T]:
         """Builds the command for a single put. After the put is applied, `respond` is called with the new revision."""
@@ -74,7 +72,7 @@ class Transactions:
         payload = encode(RangeTxn((), (RangePut(key, value, lease),))) if lease else kv.encode_put(key, value)
         return PreparedWrite(payload, "", b"", caller.number, partial(_finish_put, respond))
 
-    def prepare_update(
+    def prepare_update[T](
         self, context: RequestContext, compare: RangeCompare, put: RangePut, respond: Callable[[Sequence[int], int], T]
     ) -> PreparedWrite[T]:
         """Works like `prepare` for a put that depends on one comparison of its own key, but needs no plan."""
@@ -86,7 +84,7 @@ class Transactions:
         payload = encode(RangeTxn((compare,), (put,)))
         return PreparedWrite(payload, "", b"", caller.number, partial(_finish_txn, respond))
 
-    def prepare(
+    def prepare[T](
         self, context: RequestContext, plan: TxnPlan, respond: Callable[[Sequence[int], int], T]
     ) -> PreparedWrite[T]:
         """Builds the command for a transaction that contains at least one put.

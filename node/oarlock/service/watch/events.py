@@ -3,7 +3,7 @@
 import asyncio
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator, Sequence
-from typing import Final, Protocol, TypeVar, TypeVarTuple
+from typing import Final, Protocol
 
 from oarlock.kv import KeyValue
 from oarlock.kv.encoding import LAST_SUB
@@ -12,9 +12,6 @@ from oarlock.kv.reads.history import KeyChange
 from oarlock.machine import Trees
 from oarlock.runtime.clients.cold_reads import ColdRead, ColdReads
 from oarlock.runtime.errors import RequestError
-
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
 
 SLICE_CHANGES: Final = 256
 EVENT_BYTES: Final = 768  # the approximate memory of an event or a batch, without its data
@@ -93,7 +90,7 @@ class HistoryReader:
             raise self.interrupted
         return page, more
 
-    def read(self, function: Callable[[Trees, *Arguments], T], *arguments: *Arguments) -> T:
+    def read[T, *Arguments](self, function: Callable[[Trees, *Arguments], T], *arguments: *Arguments) -> T:
         """Returns `function(trees, *arguments)`, or raises ColdRead."""
         try:
             return self._cold_reads.attempt(function, self.trees, *arguments)

@@ -9,7 +9,7 @@ import functools
 import json
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self
 
 from oarlock.errors import Rejected
 from oarlock.typed.errors import IndexMismatch, VersionNotActive
@@ -22,9 +22,6 @@ from oarlock.typed.pages import Page, decode_cursor, encode_cursor
 from oarlock.typed.rows.buffer import ABSENT, RAW, Rows
 from oarlock.typed.rows.source import Changes, table_of
 from oarlock.typed.tables import Prefix, TableField, format_type, keys_between, range_of
-
-K = TypeVar("K", default=Any)
-V = TypeVar("V", default=Any)
 
 ENTRY_VALUE: Final = b"\xc0"
 MAX_ENTRY_BYTES: Final = 1970  # LMDB's limit is 1,978.
@@ -39,7 +36,7 @@ def prefix_of(name: str) -> bytes:
     return b"!index:" + name.encode() + b"\0"
 
 
-class Index(Generic[K, V]):
+class Index[K = Any, V = Any]:
     """Orders the rows of a table by a key that a function computes from each value. Declare it in a `Machine`:
 
         due = Index("jobs", lambda job: (job.queue, job.run_at))

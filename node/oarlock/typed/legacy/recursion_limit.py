@@ -8,12 +8,8 @@ frames.
 import re
 import sys
 from collections.abc import Callable
-from typing import ParamSpec, TypeVar
 
 FRAMES = 1000
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 def with_equal_frames[**P, R](function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:

@@ -3,11 +3,8 @@
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Hashable, Iterable
 from operator import itemgetter
-from typing import TypeVar
 
 from oarlock.typed.rows.reads import Span
-
-T = TypeVar("T", bound=Hashable)
 
 _LOW = itemgetter(0)
 

@@ -12,6 +12,7 @@ Details of safety rule 34 (mixed versions):
 
 from oarlock.codec import Arguments, Generated, Misfit
 from oarlock.codec.evolution.assignments import Assignments
+from oarlock.codec.values import Projection
 from oarlock.typed.calls import Call
 from oarlock.typed.rows.buffer import Rows
 from oarlock.typed.rows.source import Changes, table_of
@@ -68,10 +69,10 @@ class ActiveForm:
                 f"the command writes a row of {field.name} with a kind of key that is new"
             )
         try:
-            data, generated = field.codec.project(data, form.values)
+            projection: Projection = field.codec.project(data, form.values)
         except Misfit:
             raise self.active.not_active_error(
                 f"the command writes a row of {field.name} with a field or value that is new"
             ) from None
-        self.generated += generated
-        return data
+        self.generated += projection.generated
+        return projection.data

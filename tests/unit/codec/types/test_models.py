@@ -5,7 +5,7 @@ import json
 import re
 import threading
 from dataclasses import dataclass
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 from uuid import UUID, uuid4
 
 import pydantic
@@ -14,8 +14,6 @@ from pydantic import BaseModel, ConfigDict, Field, PrivateAttr, SecretStr
 
 from oarlock.codec import Codec, InvalidArguments, Signature, documented_schemas
 from oarlock.codec.legacy.encoding import pack
-
-T = TypeVar("T")
 
 
 def echo(declared: Any) -> Signature:

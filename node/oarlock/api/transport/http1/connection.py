@@ -174,7 +174,7 @@ class BoundedProtocol(HttpToolsProtocol):
         self._abandon_requests()
         super().connection_lost(exc)
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes) -> None:  # type: ignore[override]  # Transports pass only bytes.
         if self.ended or self.output.closed:
             return
         if self.deferred:

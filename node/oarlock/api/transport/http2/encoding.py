@@ -76,8 +76,8 @@ def content_bytes(data: bytearray, small_bytes: int, max_bytes: int) -> int:
     """
     if len(data) < PREFIX_BYTES:
         return 0
-    size: int
-    compressed, size = PREFIX.unpack_from(data)
+    prefix: tuple[int, int] = PREFIX.unpack_from(data)
+    compressed, size = prefix
     if not compressed:
         return size
     if size > small_bytes:

@@ -9,7 +9,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import TypeVar
 
 import httpx
 
@@ -18,8 +17,6 @@ from oarlock.api.http.errors import ApiError, Headers
 from oarlock.cli.dev.members import POLL_SECONDS, MemberProcess
 from oarlock.cli.dev.monitor import DISABLED
 from oarlock.wire.admin_models import Role, State
-
-T = TypeVar("T")
 
 NOT_SERVING = (*DISABLED, State.IDLE, State.REPLAYING, State.DRAINING)
 MISSED_CHECKS = 2  # One late response to a status request can be caused by a busy host.
@@ -127,7 +124,7 @@ class Forwarder:
             )
         return self.current
 
-    async def _unless_lost(self, member: MemberProcess, method: str, step: Callable[[], Awaitable[T]]) -> T:
+    async def _unless_lost[T](self, member: MemberProcess, method: str, step: Callable[[], Awaitable[T]]) -> T:
         """Awaits `step`, which is part of a request to `member`, and raises _MemberLost instead of hanging.
 
         If the user has paused the member, both reads and writes are abandoned. If the member is unresponsive for any
