@@ -37,7 +37,7 @@ def test_a_tier_omits_the_quick_tests_only_if_they_run_as_well() -> None:
         return {tier.name for tier in run.choose(names) if "--without-quick" in tier.options}
 
     assert omitting("unit", "operator") == set()
-    assert omitting("quick", "unit", "property") == {"unit"}
+    assert omitting("quick", "unit") == {"unit"}
 
 
 def test_the_integration_tier_installs_proxies_and_valgrind(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -67,7 +67,7 @@ def test_methods_may_have_the_names_of_types(tmp_path: Path, monkeypatch: pytest
     monkeypatch.syspath_prepend(tmp_path)
     shop = importlib.import_module("shadowing").Shop
     with LocalMember(shop) as member:
-        assert member.execute(shop.set, "ada", {"new", "vip"}, date(2027, 1, 8)) == 2
+        assert member.do(shop.set, "ada", {"new", "vip"}, date(2027, 1, 8)) == 2
         assert member.query(shop.list) == ["ada"]
         assert member.query(shop.date, "ada") == date(2027, 1, 8)
 
