@@ -348,6 +348,9 @@ class Calls:
 def conditions(if_revision: int | None, fence: FenceSource | None) -> dict[str, str]:
     """Returns the headers of a conditional write. An `if_revision` of 0 requires that the key does not exist."""
     headers: dict[str, str] = {}
+    if isinstance(if_revision, int) and if_revision < 0:
+        reason = f"if_revision must be 0 or the revision of a key, not {if_revision}"
+        raise Error(reason, code="invalid_argument", outcome="not_applied", status=400)
     if if_revision is not None:
         headers = {"if-match": f'"{if_revision}"'} if if_revision else {"if-none-match": "*"}
     if fence is not None:

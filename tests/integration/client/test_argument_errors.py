@@ -63,6 +63,12 @@ def test_direct_http_request_still_names_its_own_parameter(url):
     assert_invalid(error_of(httpx.put(f"{url}/v1/kv/a?ttl_seconds=0", content="1")), "ttl_seconds must be")
 
 
+def test_negative_revision_is_named(store):
+    with pytest.raises(Error) as raised:
+        store.put("a", "1", if_revision=-1)
+    assert_invalid(raised.value, "if_revision must be 0 or the revision of a key, not -1")
+
+
 def test_delete_rejects_revision_zero_but_accepts_the_keys_revision(store):
     revision = store.put("kept", "1")
     with pytest.raises(Error) as raised:
