@@ -64,7 +64,7 @@ class CA:
         usage = [ExtendedKeyUsageOID.CLIENT_AUTH] + ([ExtendedKeyUsageOID.SERVER_AUTH] if sans else [])
         b = self._builder(x509.Name(attrs), self.cert.subject, key.public_key())
         issuer = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(self.key_id)
-        b = b.add_extension(issuer, critical=False)  # Python 3.13 refuses a certificate without
+        b = b.add_extension(issuer, critical=False)  # Python refuses a certificate without
         b = b.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         b = b.add_extension(x509.ExtendedKeyUsage(usage), critical=False)
         if sans:

@@ -92,7 +92,7 @@ def prepare_client(api: httpx.Client, namespace: str, name: str, cluster: Any) -
 def wait_for_service(namespace: str, name: str, fields: tuple[str, ...]) -> str | None:
     """Returns the result of `prepare_client` once the cluster is Available. Exits the program if it never is."""
     context = ssl.create_default_context(cafile=str(MOUNT / "ca.crt"))
-    # Python 3.13 rejects certificates without key identifiers, which many clusters use. All other checks still apply.
+    # Python rejects certificates without key identifiers, which many clusters use. All other checks still apply.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     headers = {"Authorization": f"Bearer {(MOUNT / 'token').read_text()}"}
     deadline = time.monotonic() + SECONDS

@@ -25,7 +25,7 @@ def main(health: str, namespaces: str) -> int:
     """Runs the test. `namespaces` has the watched namespaces, separated by commas, or is empty for all of them."""
     scopes = [f"{GROUP}/namespaces/{namespace}" if namespace else GROUP for namespace in namespaces.split(",")]
     context = ssl.create_default_context(cafile=str(MOUNT / "ca.crt"))
-    # Python 3.13 rejects certificates without key identifiers, which many clusters use. All other checks still apply.
+    # Python rejects certificates without key identifiers, which many clusters use. All other checks still apply.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     headers = {"Authorization": f"Bearer {(MOUNT / 'token').read_text()}"}
     deadline = time.monotonic() + SECONDS

@@ -167,7 +167,7 @@ def _subject_name(name: str) -> x509.Name:
 
 
 def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
-    """Returns the key usage extension. By default, Python 3.13 rejects a CA that lacks it."""
+    """Returns the key usage extension. By default, Python rejects a CA that lacks it."""
     return x509.KeyUsage(
         digital_signature=not signs_certificates,
         key_cert_sign=signs_certificates,

@@ -393,7 +393,7 @@ def matches_host(names: tuple[str, ...], host: str) -> bool:
 def _configure_context(context: ssl.SSLContext) -> ssl.SSLContext:
     """Sets the options whose defaults differ between versions of Python.
 
-    Since Python 3.13, the default is strict verification. That mode rejects a CA made by a plain `openssl req -x509`,
+    Python's default is strict verification. That mode rejects a CA made by a plain `openssl req -x509`,
     because such a CA has no key usage extension. Strict verification is therefore turned off. Signatures, dates, names
     and usages are still verified.
     """

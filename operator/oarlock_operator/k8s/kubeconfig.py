@@ -34,7 +34,7 @@ async def load() -> aio_client.Configuration:
     Raises KubeconfigError if the configuration is missing or unusable.
     """
     configuration = aio_client.Configuration()
-    # Python 3.13 rejects certificates without an authority key identifier. Many API servers have such certificates,
+    # Python rejects certificates without an authority key identifier. Many API servers have such certificates,
     # and other clients accept them. The chain, the host name and the validity period are still verified.
     configuration.disable_strict_ssl_verification = True
     configuration.client_session_kwargs = {"trust_env": False}  # aiohttp interprets NO_PROXY differently from kubectl

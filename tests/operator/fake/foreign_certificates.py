@@ -1,4 +1,4 @@
-"""Issues certificates as the CAs of many clusters do, without the key identifiers that Python 3.13 requires."""
+"""Issues certificates as the CAs of many clusters do, without the key identifiers that Python requires."""
 
 import datetime
 import ipaddress

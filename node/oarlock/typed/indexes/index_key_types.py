@@ -23,7 +23,7 @@ _MAX_BRANCHES: Final = 8
 _STRING_METHODS: Final = ("casefold", "lower", "strip", "upper")
 _STRING_METHOD: Final = object()  # This stands for such a method on the stack.
 # These instructions leave the values on the stack unchanged, except that they may remove some.
-_NO_RESULT: Final = re.compile(r"RESUME|NOP|NOT_TAKEN|COPY_FREE_VARS|PRECALL|KW_NAMES|POP_TOP|POP_JUMP.*|JUMP_FORWARD")
+_NO_RESULT: Final = re.compile(r"RESUME|NOP|NOT_TAKEN|COPY_FREE_VARS|POP_TOP|POP_JUMP.*|JUMP_FORWARD")
 _UNKNOWN_RESULT: Final = re.compile(r"(LOAD|BINARY|UNARY)_.*|(COMPARE|CONTAINS|IS)_OP|CALL(_KW)?|TO_BOOL|PUSH_NULL")
 
 
@@ -37,7 +37,7 @@ def key_type(function: Any, row: Node) -> Any:
         return Any
     code = function.__code__
     steps = list(dis.get_instructions(code))
-    jumps = [step for step in steps if step.opcode in dis.hasjrel]
+    jumps = [step for step in steps if step.opcode in dis.hasjump]
     is_complex = len(jumps) > _MAX_BRANCHES or any(step.argval <= step.offset for step in jumps)
     return Any if is_complex or code.co_exceptiontable or code.co_argcount != 1 else _evaluate(steps, [], row)
 
@@ -46,15 +46,15 @@ def _evaluate(steps: list[dis.Instruction], stack: list[Any], row: Node) -> Any:
     """Returns the union of the types that the instructions can return. The stack holds types and nodes."""
     for step in steps:
         name, before = step.opname, stack
-        if name in ("RETURN_VALUE", "RETURN_CONST"):
-            return _type_of(stack[-1]) if name == "RETURN_VALUE" else type(step.argval)
+        if name == "RETURN_VALUE":
+            return _type_of(stack[-1])
         size = len(stack) + dis.stack_effect(step.opcode, step.arg)
         stack = [*stack, Any, Any][:size]
         if name in ("LOAD_FAST", "LOAD_FAST_BORROW") and step.arg == 0:
             stack[-1] = row
         elif name in ("LOAD_CONST", "LOAD_COMMON_CONSTANT") and step.argrepr == "None":
             stack[-1] = type(None)
-        elif name in ("LOAD_ATTR", "LOAD_METHOD"):
+        elif name == "LOAD_ATTR":
             stack[len(before) - 1] = _attribute(before[-1], step.argval)
         elif name == "BUILD_TUPLE":
             stack[-1] = types.GenericAlias(tuple, tuple(map(_type_of, before[size - 1 :])))
@@ -62,7 +62,7 @@ def _evaluate(steps: list[dis.Instruction], stack: list[Any], row: Node) -> Any:
             stack[-1] = str if name == "CALL" and stack[-1] is _STRING_METHOD else Any
         elif not _NO_RESULT.fullmatch(name):
             return Any
-        elif step.opcode in dis.hasjrel:
+        elif step.opcode in dis.hasjump:
             starts = [step.argval] if name == "JUMP_FORWARD" else [step.argval, step.offset + 1]
             return _union(_evaluate([rest for rest in steps if rest.offset >= start], stack, row) for start in starts)
     return Any
