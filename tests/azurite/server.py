@@ -1,7 +1,4 @@
-"""Runs Azurite, Microsoft's emulator of Azure Blob Storage, which keeps its blobs in memory.
-
-Azurite 3.35 is the last release that runs on Debian's Node.js.
-"""
+"""Runs Azurite, Microsoft's emulator of Azure Blob Storage, which keeps its blobs in memory."""
 
 from __future__ import annotations
 

@@ -96,7 +96,7 @@ function showBytes(key) {
   const whole = textOf(key);
   if (whole !== null) return showInvisible(whole.replaceAll("\\", "\\\\"));
   let shown = "";
-  for (let at = 0; at < key.length; ) {
+  for (let at = 0; at < key.length;) {
     const size = [0xc0, 0xe0, 0xf0].filter((lead) => key[at] >= lead).length + 1;
     const part = key.subarray(at, at + size);
     const isValid = textOf(part) !== null;

@@ -37,7 +37,7 @@ export async function deletePrefix(prefix, writer) {
   }
 
   try {
-    for (let warning = ""; ; ) {
+    for (let warning = ""; ;) {
       replace(messages, notice("info", "Counting the keys…"));
       const { keys, revision } = await listKeys(prefix, signal);
       if (keys.length === 0) return replace(messages, notice("info", "There are no keys with this prefix."));
