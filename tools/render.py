@@ -44,7 +44,7 @@ NAMESPACE = "oarlock-system"
 CHART = ROOT / "charts/oarlock-operator"
 REFERENCE = ROOT / "docs/reference"
 ETCD_ALERTS = REFERENCE / "etcd.md"
-KUBE_VERSION = "1.37.2"
+KUBE_VERSION = "1.37.3"
 UNINSTALL = (
     f"kubectl -n {NAMESPACE} delete deployment,service,serviceaccount,clusterrole,clusterrolebinding "
     "-l app.kubernetes.io/name=oarlock-operator,app.kubernetes.io/instance=oarlock-operator"

@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 180
     # The tiers need Debian's packages, Go, namespaces and loop devices.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init
       volumes: ["/dev:/dev"]
     steps:

@@ -2,12 +2,12 @@
 // The other versions are those of tools/kube/server/go.mod, so that both programs share compiled packages.
 module health
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/fluxcd/cli-utils v1.2.2
-	github.com/yuin/gopher-lua v1.1.1
-	k8s.io/apimachinery v0.37.2
+	github.com/yuin/gopher-lua v1.1.2
+	k8s.io/apimachinery v0.37.3
 )
 
 require (
@@ -18,10 +18,10 @@ require (
 	github.com/modern-go/reflect2 v1.0.3-0.20250322232337-35a7c28c31ee // indirect
 	github.com/x448/float16 v0.8.4 // indirect
 	go.yaml.in/yaml/v2 v2.4.4 // indirect
-	golang.org/x/net v0.62.0 // indirect
-	golang.org/x/text v0.43.0 // indirect
+	golang.org/x/net v0.64.0 // indirect
+	golang.org/x/text v0.44.0 // indirect
 	gopkg.in/inf.v0 v0.9.1 // indirect
-	k8s.io/api v0.37.2 // indirect
+	k8s.io/api v0.37.3 // indirect
 	k8s.io/klog/v2 v2.140.0 // indirect
 	k8s.io/kube-openapi v0.0.0-20260721132016-d427ff9ee9ad // indirect
 	k8s.io/utils v0.0.0-20260626114624-be93311217bd // indirect

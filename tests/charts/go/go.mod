@@ -1,14 +1,14 @@
 // Test dependency: what checks the manifests that the charts render.
 module chartcheck
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/yannh/kubeconform/cmd/kubeconform
 
 require (
-	github.com/fluxcd/pkg/envsubst v1.8.0
-	github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring v0.95.1
-	k8s.io/apimachinery v0.37.2
+	github.com/fluxcd/pkg/envsubst v1.10.0
+	github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring v0.96.0
+	k8s.io/apimachinery v0.37.3
 	sigs.k8s.io/yaml v1.6.0
 )
 
@@ -27,7 +27,7 @@ require (
 	golang.org/x/net v0.58.0 // indirect
 	golang.org/x/text v0.41.0 // indirect
 	gopkg.in/inf.v0 v0.9.1 // indirect
-	k8s.io/api v0.37.2 // indirect
+	k8s.io/api v0.37.3 // indirect
 	k8s.io/klog/v2 v2.140.0 // indirect
 	k8s.io/kube-openapi v0.0.0-20260821135717-be32def86098 // indirect
 	k8s.io/utils v0.0.0-20261023123148-ca04ba58ecab // indirect

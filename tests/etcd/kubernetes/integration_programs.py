@@ -21,9 +21,9 @@ from tools.programs import go_build
 BASE = ROOT / "tools/kube/server"
 PACKAGES = tomllib.loads((Path(__file__).parent / "integration.toml").read_text())
 ADDITIONS = {  # The package `client` needs a module that Kubernetes itself does not.
-    "mod": "require k8s.io/sample-apiserver v0.37.2\n",
-    "sum": "k8s.io/sample-apiserver v0.37.2 h1:pztvf0s1ulItwBGEx96BjgmGda0HBLgs7GDzmBT/Bsc=\n"
-    "k8s.io/sample-apiserver v0.37.2/go.mod h1:mpKuHx034FCjAL/ZoZBaogffUwhFIsLDa85KbrmSIaw=\n",
+    "mod": "require k8s.io/sample-apiserver v0.37.3\n",
+    "sum": "k8s.io/sample-apiserver v0.37.3 h1:1mVVuQIPuf7m8BpT2HW/eYK9mLy8a9jpVi1e/VbrLtc=\n"
+    "k8s.io/sample-apiserver v0.37.3/go.mod h1:YEhIOHiK3oy6w7zbxfmf5CQf+heNbFVCbtQqEPM8ggM=\n",
 }
 SERVER_FIXTURES = (
     ("k8s.io/kubernetes", "cmd/kube-apiserver/app/testing/testdata"),

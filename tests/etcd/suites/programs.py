@@ -20,7 +20,7 @@ from tools.programs.go_build import FLAGS, cache_directory, go
 
 ADAPTERS = Path(__file__).parent / "go"
 BASE = ROOT / "tools/kube/server"
-ETCD_VERSION = "v3.7.4"
+ETCD_VERSION = "v3.7.5"
 TAGS = f"{FLAGS[0]},e2e"  # With the tag e2e, the package `common` starts processes and uses etcdctl.
 
 ETCD_TESTS, ETCDCTL, ETCDUTL = (f"go.etcd.io/etcd/{name}/v3" for name in ("tests", "etcdctl", "etcdutl"))
@@ -130,7 +130,7 @@ def _copy_dependency(module: Path, path: str) -> Path:
 
 def _replace(module: Path, path: str, directory: Path) -> None:
     """The replacement gets a go.mod without requirements, so that it does not raise the version of any dependency."""
-    (directory / "go.mod").write_text(f"module {path}\n\ngo 1.26.0\n")
+    (directory / "go.mod").write_text(f"module {path}\n\ngo 1.27.0\n")
     go("mod", "edit", f"-replace={path}=./{directory.name}", cwd=module)
 
 

@@ -15,7 +15,7 @@ require (
 	github.com/olekukonko/errors v1.2.0
 	github.com/olekukonko/ll v0.1.6
 	github.com/olekukonko/tablewriter v1.1.4
-	github.com/stretchr/testify v1.11.1
+	github.com/stretchr/testify v1.12.1
 	go.etcd.io/gofail v0.2.0
 	gopkg.in/yaml.v3 v3.0.1
 )
