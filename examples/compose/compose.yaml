@@ -101,7 +101,7 @@ services:
     command: cluster credentials /etc/oarlock/administrator --admin
 
   prometheus:
-    image: prom/prometheus:v3.13.7
+    image: prom/prometheus:v3.16.0
     security_opt: [label=disable]  # SELinux would otherwise deny access to the files that are mounted from the host.
     profiles: [monitoring]
     restart: unless-stopped
