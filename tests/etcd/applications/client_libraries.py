@@ -111,5 +111,5 @@ async def test_worker_exits_if_its_lease_is_revoked(tmp_path: Path, language: st
 def test_guide_quotes_the_programs() -> None:
     (java,) = manual.code_blocks(GUIDE[LIBRARY_SECTIONS["java"]], "java")
     (javascript,) = manual.code_blocks(GUIDE[LIBRARY_SECTIONS["node"]], "js")
-    assert textwrap.indent(java, 8 * " ") in (EXAMPLES / "java/Worker.java").read_text()
+    assert textwrap.indent(java, 4 * " ") in (EXAMPLES / "java/Worker.java").read_text()
     assert javascript in (EXAMPLES / "node/worker.js").read_text()

@@ -27,7 +27,7 @@ EXAMPLES = ROOT / "examples/etcd"
 SYSTEM_PYTHON = (
     "/usr/bin/python3"  # Patroni runs as an unprivileged user, who may be unable to read other interpreters.
 )
-PACKAGES = {"dig": "bind9-dnsutils", "javac": "default-jdk-headless", "mvn": "maven", "node": "nodejs", "npm": "npm"}
+TOOLCHAINS = {"javac": "JDK 25", "mvn": "Maven 3.10", "node": "Node.js 26", "npm": "npm"}  # Debian's are too old.
 JUICEFS_OMITTED = """azure b2 badger bos cos dragonfly gateway gs hdfs ibmcos mysql nfs obs oss pg qingstore qiniu sftp
 sqlite swift tikv ufile webdav"""
 LIBRARY_SECTIONS = {"java": "Connect with jetcd", "node": "Connect with the npm package etcd3"}
@@ -105,8 +105,10 @@ def example(language: str) -> tuple[Path, str]:
 
 
 def install_all() -> None:
+    if missing := [name for command, name in TOOLCHAINS.items() if not shutil.which(command)]:
+        raise SystemExit(f"The examples need these tools on PATH: {', '.join(missing)}.")
     tiers.LOGS.mkdir(parents=True, exist_ok=True)
-    tiers.install(("python3", *(package for command, package in PACKAGES.items() if not shutil.which(command))))
+    tiers.install(("python3",) if shutil.which("dig") else ("python3", "bind9-dnsutils"))
     patroni()
     postgresql()
     coredns()
