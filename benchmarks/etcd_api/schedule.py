@@ -1,14 +1,11 @@
 """Runs one workload on new clusters of all servers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pathlib
 import time
 from collections.abc import Mapping
 from dataclasses import astuple, dataclass, replace
-from typing import TypeVar
 
 from benchmarks.etcd_api.clients import CpuTime, Sample
 from benchmarks.etcd_api.loads import Load
@@ -20,8 +17,6 @@ from benchmarks.harness.processes import cpu_seconds, main_thread_cpu_seconds
 from benchmarks.harness.production import Profile
 from benchmarks.harness.rounds import MIN_ROUNDS, round_order, wait_for_idle_host
 from tests.etcd.kubernetes.control_plane import serving_etcd_api
-
-T = TypeVar("T")
 
 WARM_UP_SIZE = 0.2
 IDLE_WAIT_SECONDS = 2  # the longest wait for an idle host after a load
@@ -115,7 +110,7 @@ def _cpu_time(system: System, leader: str, profile: Profile | None) -> CpuTime:
     )
 
 
-async def _enter_all(
+async def _enter_all[T](
     stack: contextlib.AsyncExitStack, contexts: Mapping[str, contextlib.AbstractAsyncContextManager[T]]
 ) -> dict[str, T]:
     async with asyncio.TaskGroup() as group:

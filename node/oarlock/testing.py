@@ -16,8 +16,6 @@ Commands run as they do on a real member. Each command is atomic. If a command r
 To test an application that embeds a `Member`, use `isolated`. To test a key-value client, use `LocalStore`.
 """
 
-from __future__ import annotations
-
 import math
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -25,7 +23,7 @@ from contextlib import contextmanager
 from datetime import timedelta
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Self
 
 import msgspec
 
@@ -61,16 +59,12 @@ else:
         return LocalStore
 
 
-M = TypeVar("M", bound=Machine)
-P = ParamSpec("P")
-R = TypeVar("R")
-
 # An unlimited wait ends after this much simulated time, so that a test fails and does not hang.
 ENDLESS_SECONDS = 3600.0
 
 
 @contextmanager
-def isolated(member: Member[M] | ThreadedMember[M]) -> Iterator[ThreadedMember[M]]:
+def isolated[M: Machine](member: Member[M] | ThreadedMember[M]) -> Iterator[ThreadedMember[M]]:
     """Returns a context manager in which an application's member is a new cluster of one, with an empty state.
 
         with isolated(member) as bank, TestClient(app) as client:
@@ -118,7 +112,7 @@ class _ErrorRecorder(RuntimeState):
         self.error = error
 
 
-class LocalMember(Generic[M]):
+class LocalMember[M: Machine]:
     """Runs a state machine in this process, without a cluster. Use it in a `with` block, or call `close`.
 
     `wall_time` is the Unix time that commands see in `self.context`. Time passes only when you call `advance`, or while
@@ -149,7 +143,7 @@ class LocalMember(Generic[M]):
         self._directory.cleanup()
 
     @accepts_command_keyword
-    def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Runs a command and returns its result. Raises `Rejected`, `MachineError` or `TypeError`, like `Member.do`."""
         result: R = self._do(command, arguments, named)
         return result
@@ -163,7 +157,7 @@ class LocalMember(Generic[M]):
         """
         return LocalWaiting(self, ENDLESS_SECONDS if checked_wait(seconds) == math.inf else seconds)
 
-    def query(self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    def query[R, **P](self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Runs a query and returns its result. Raises `TypeError` if the arguments do not match its parameters."""
         call = query_of(self._machine.cls, query)
         bound = call.signature.bind(arguments, named)
@@ -172,7 +166,7 @@ class LocalMember(Generic[M]):
         call.signature.value_json(result)  # The HTTP API must be able to return the result.
         return result
 
-    def watch_query(
+    def watch_query[R, **P](
         self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs
     ) -> Iterator[R]:
         """Returns an iterator that yields the query's present result, and then each new result.
@@ -312,7 +306,7 @@ class LocalMember(Generic[M]):
         handled: Handled = value_of(call, self._run_round([Command(payload)], own_work=False)[0])
         return handled
 
-    def _wait(self, seconds: float, attempt: Callable[[], R]) -> R:
+    def _wait[R](self, seconds: float, attempt: Callable[[], R]) -> R:
         end_ms = self._time_ms + round(seconds * 1000)
         while True:
             try:
@@ -366,7 +360,7 @@ class LocalMember(Generic[M]):
         return job.commit()[0]
 
 
-class LocalWaiting(Generic[M]):
+class LocalWaiting[M: Machine]:
     """Runs commands on a `LocalMember`. If a command raises `NotYet`, `do` waits and retries it, up to a time limit.
 
     `LocalMember.waiting` returns this object.
@@ -375,13 +369,13 @@ class LocalWaiting(Generic[M]):
     def __init__(self, member: LocalMember[M], seconds: float) -> None:
         self._member, self._seconds = member, seconds
 
-    def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Works like `LocalMember.do`, but raises `NotYet` only after the wait time has expired."""
         result: R = self._member._wait(self._seconds, lambda: self._member._do(command, arguments, named))
         return result
 
 
-class _Results(Iterator[R]):
+class _Results[R](Iterator[R]):
     def __init__(self, evaluate: Callable[[], R], encode: Callable[[R], bytes], inputs: Callable[[], object]) -> None:
         self._evaluate, self._encode, self._inputs = evaluate, encode, inputs
         self._last_inputs: object = None

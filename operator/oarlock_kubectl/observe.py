@@ -4,13 +4,11 @@ It reads the Kubernetes objects first. It then queries one member, which collect
 it directly queries each member that the first member could not reach.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import ValidationError
 
@@ -25,8 +23,6 @@ from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.security import effective_spec
 from oarlock_operator.state.timing import timing_of_pod
-
-Result = TypeVar("Result")
 
 DEPENDENTS = (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL, names.USER_PLURAL)
 OPERATOR = "app.kubernetes.io/name=oarlock-operator"
@@ -222,7 +218,7 @@ def parse_statuses(output: Any) -> dict[str, StatusResponse]:
     return {names.member_name(status.node_id): status for status in statuses}
 
 
-def run_concurrently(calls: Sequence[Callable[[], Result]]) -> list[Result]:
+def run_concurrently[Result](calls: Sequence[Callable[[], Result]]) -> list[Result]:
     """Runs the calls concurrently and returns their results in order.
 
     If several calls fail, raises the exception of the earliest call in the list.

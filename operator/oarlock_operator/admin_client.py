@@ -8,15 +8,12 @@ for 30 seconds. It never retries a request. If a member returns an error, the re
 member's message, error code and HTTP status.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
-from typing import TypeVar
 from urllib.parse import quote
 
 import httpx
@@ -33,8 +30,6 @@ from oarlock.wire.problem import Problem
 from . import names
 from .api.status import BLOCKED
 from .state.observed import Endpoint
-
-_Response = TypeVar("_Response", bound=BaseModel)
 
 CONNECTED = "connection.connect_tcp.complete"  # httpcore reports this step before the TLS handshake.
 MAX_TLS_CLIENTS = 1000
@@ -76,7 +71,7 @@ class MemberClient:
         call = f"barrier?timeout_seconds={endpoint.timing.read_seconds}"
         return await self._call("GET", call, endpoint, admin_models.BarrierResponse)
 
-    async def watch_new_entry(self, leader: Endpoint) -> AsyncGenerator[tuple[int, admin_models.StatusResponse], None]:
+    async def watch_new_entry(self, leader: Endpoint) -> AsyncGenerator[tuple[int, admin_models.StatusResponse]]:
         """Appends a log entry, and repeatedly yields its index and the leader's status, until the read timeout.
 
         The entry revokes a token that cannot exist, which changes nothing, and works with every state machine and on
@@ -167,14 +162,14 @@ class MemberClient:
         except httpx.HTTPError as error:
             raise _convert_transport_error(error) from error
 
-    async def _call(
+    async def _call[Response: BaseModel](
         self,
         method: str,
         call: str,
         endpoint: Endpoint,
-        response_type: type[_Response],
+        response_type: type[Response],
         request: BaseModel | None = None,
-    ) -> _Response:
+    ) -> Response:
         response = await self._send(method, call, endpoint, request)
         try:
             return response_type.model_validate_json(response.content)
@@ -262,5 +257,5 @@ def _build_tls_context(authorities: str) -> ssl.SSLContext:
     """Returns a TLS context that trusts these CAs. Raises MemberError if they are missing or invalid."""
     try:
         return client_context(pem.certificates(authorities.encode(), "ca.crt"))
-    except (ssl.SSLError, TlsError):
+    except ssl.SSLError, TlsError:
         raise MemberError("the operator has no valid CA certificate to verify the members", "no_authority") from None

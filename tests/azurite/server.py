@@ -1,7 +1,5 @@
 """Runs Azurite, Microsoft's emulator of Azure Blob Storage, which keeps its blobs in memory."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import hmac

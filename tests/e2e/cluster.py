@@ -5,8 +5,6 @@ Rules of this module:
 * Traffic stays inside: host, nodes and pods share namespaces and a bridge that tools/kube/kube.py made.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import ctypes
@@ -18,7 +16,7 @@ import ssl
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 import yaml
@@ -34,10 +32,9 @@ IMAGES = {target: f"localhost/oarlock/{target}:{VERSION}" for target in ("node",
 NEXT = NEXT_VERSION  # The second pair of images has this tag, and its programs report this version.
 
 Object = dict[str, Any]
-T = TypeVar("T")
 
 
-def until(what: str, check: Callable[[], T], seconds: float, every: float = 0.5) -> T:
+def until[T](what: str, check: Callable[[], T], seconds: float, every: float = 0.5) -> T:
     """Call `check` until it returns something true; raises TimeoutError with its last result."""
     return wait_until(check, what, seconds=seconds, interval=every)
 

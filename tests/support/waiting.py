@@ -1,18 +1,15 @@
 """Polls a condition in real time. Harnesses bind their own timeout and interval with `functools.partial`."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 Description = str | Callable[[], object]
 
 
-def wait_until(
+def wait_until[T](
     condition: Callable[[], T],
     description: Description = "",
     *,

@@ -8,20 +8,14 @@ would give its number to the next file or socket, and the thread would read or w
   never waits for a thread.
 """
 
-from __future__ import annotations
-
 import errno
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
-from typing import Generic, Self, TypeVar, TypeVarTuple, Unpack
-
-R = TypeVar("R")
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
+from typing import Self, Unpack
 
 
-class SharedResource(Generic[R]):
+class SharedResource[R]:
     """Enters the context manager that `opener` returns. `async with` does that in a thread, and `with` directly."""
 
     _resource: R
@@ -51,12 +45,12 @@ class SharedResource(Generic[R]):
     async def __aexit__(self, *_: object) -> None:
         self.__exit__()
 
-    def call(self, function: Callable[[R, Unpack[Ts]], T], *arguments: *Ts) -> T:
+    def call[T, *Ts](self, function: Callable[[R, Unpack[Ts]], T], *arguments: *Ts) -> T:
         """Calls `function(resource, *arguments)` in the current thread. Raises OSError if the block has ended."""
         with self._in_use():
             return function(self._resource, *arguments)
 
-    async def run(self, function: Callable[[R, Unpack[Ts]], T], *arguments: *Ts) -> T:
+    async def run[T, *Ts](self, function: Callable[[R, Unpack[Ts]], T], *arguments: *Ts) -> T:
         """Works like `call`, but in a different thread."""
         import asyncio
 

@@ -3,12 +3,10 @@
 Each attempt runs in its own asyncio task.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 
@@ -18,10 +16,8 @@ from oarlock.client.http_requests import with_body
 from oarlock.client.pools import Pools
 from oarlock.client.retries import AttemptResult, AttemptStep, Steps
 
-T = TypeVar("T")
 
-
-async def perform(
+async def perform[T](
     steps: Steps[T],
     pools: Pools[httpx.AsyncBaseTransport],
     background: set[asyncio.Task[Any]],
@@ -146,7 +142,7 @@ def _drop_closed_loops(pools: Pools[httpx.AsyncBaseTransport]) -> None:
             pools.for_this_process().pop(loop, None)
 
 
-async def cancellable(call: Awaitable[T]) -> T:
+async def cancellable[T](call: Awaitable[T]) -> T:
     """Awaits an httpx call, and makes sure that a cancellation of this task is not lost.
 
     httpx uses anyio, which sometimes cancels the task and then catches its own cancellation. If the caller cancels the

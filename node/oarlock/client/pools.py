@@ -12,16 +12,11 @@ reused their numbers for other files. The child therefore keeps inherited object
 connections.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time
 from collections import deque
 from collections.abc import Callable, Hashable
-from typing import Generic, TypeVar
-
-H = TypeVar("H")
 
 IDLE_SECONDS = 5.0  # httpx does not reuse a connection that has been idle for longer
 
@@ -29,7 +24,7 @@ inherited: list[object] = []
 """In a forked child, this list keeps the parent's connections from being garbage collected, which would close them."""
 
 
-class Pools(Generic[H]):
+class Pools[H]:
     """Keeps idle transports for reuse.
 
     This class deliberately uses no mutex. If the process forked while another thread held the mutex, the mutex would

@@ -7,10 +7,7 @@
 * A connection serves only the route that opened it, and is closed once the credentials have changed.
 """
 
-from __future__ import annotations
-
 import ssl
-from typing import Generic, TypeVar
 
 import httpx
 
@@ -21,10 +18,8 @@ from oarlock.client.responses import ADVICE, verification_error
 from oarlock.client.retries import WRITE
 from oarlock.tls import REMEDIES
 
-H = TypeVar("H", PlaintextTransport, AsyncPlaintextTransport)
 
-
-class _Routing(Generic[H]):
+class _Routing[H: (PlaintextTransport, AsyncPlaintextTransport)]:
     """The part of a transport that does no network I/O."""
 
     def __init__(self, credentials: Credentials, kind: type[H]) -> None:

@@ -3,15 +3,14 @@
 Constraints and validators apply once, when the arguments arrive through `bind`, `from_json` or `from_query`.
 """
 
-from __future__ import annotations
-
 import copy
 import decimal
 import inspect
 import re
+from annotationlib import Format
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import Annotated, Any, TypeAlias
+from typing import Annotated, Any
 
 import msgspec
 from msgspec import UNSET
@@ -32,7 +31,7 @@ from oarlock.codec.types.unknown_fields import UnknownFields
 from oarlock.codec.values import Converter, Projection
 from oarlock.codec.wire import MAX_DEPTH
 
-Arguments: TypeAlias = dict[str, Any]
+type Arguments = dict[str, Any]
 """The validated arguments of a call. Parameters that the caller omitted are not included."""
 
 _BINDING = Mode(quick=True, lenient=True)
@@ -89,7 +88,7 @@ class Signature:
         if any(check(function) for check in checks):
             raise TypeError("a command or query must be a regular function, without `async` or `yield`")
         types = hints.function_hints(function, scope)
-        self._signature = inspect.signature(function)
+        self._signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
         parameters = list(self._signature.parameters.values())[1:]
         self._positional = [parameter.name for parameter in parameters if parameter.kind is not parameter.KEYWORD_ONLY]
         self._keyword_only = [parameter.name for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY]
@@ -291,7 +290,7 @@ class Signature:
         provided = arguments.provided if isinstance(arguments, _Received) else arguments
         try:
             return pack(self.legacy.arguments(**provided))
-        except (TypeError, ValueError, OverflowError, NameError):
+        except TypeError, ValueError, OverflowError, NameError:
             return self._canonical(provided, {})
 
     def fingerprint(self, arguments: Arguments) -> bytes:

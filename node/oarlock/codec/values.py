@@ -6,11 +6,9 @@
   modified the value in place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -26,8 +24,6 @@ from oarlock.codec.types.records import Record
 from oarlock.codec.types.removal import is_mark
 from oarlock.codec.types.scalars import Constants
 from oarlock.codec.wire import MAX_DEPTH
-
-T = TypeVar("T")
 
 _VERIFYING = Mode(quick=True, verifying=True)
 
@@ -76,7 +72,7 @@ class Converter:
                 return wire.encode(
                     value if type(value) in self.root.passes else self.root.write(value, MAX_DEPTH, mode)
                 )
-            except (OverflowError, UnicodeEncodeError):
+            except OverflowError, UnicodeEncodeError:
                 return wire.encode(self.root.write(value, MAX_DEPTH, changed(mode, quick=False)))
         except RecursionError:
             raise too_deep() from None
@@ -135,7 +131,7 @@ def _difference(first: Any, second: Any) -> list[str]:
     return []
 
 
-class Codec(Generic[T]):
+class Codec[T]:
     """Encodes and decodes the values of one declared type."""
 
     mutable: bool
@@ -222,7 +218,7 @@ class Codec(Generic[T]):
             if not self._options.named:
                 try:
                     return pack(value)
-                except (TypeError, ValueError, OverflowError, NameError):
+                except TypeError, ValueError, OverflowError, NameError:
                     pass
             self.encode(value)
             return canonical.canonical(value, self._options)

@@ -4,14 +4,12 @@ The member installs no signal handlers, and does not change the application's ga
 A failed operation raises `oarlock.Error`, whose `outcome` states whether anything may have been changed.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
-from typing import Any, Concatenate, Generic, Literal, ParamSpec, TypeVar
+from typing import Any, Concatenate, Literal
 from urllib.parse import urlsplit
 
 from starlette.requests import Request
@@ -48,14 +46,10 @@ from oarlock.typed.calls import accepts_command_keyword
 from oarlock.typed.failed_timers import AsyncFailedTimers
 from oarlock.typed.user_errors import plain_rejection, retry_after_ms
 
-M = TypeVar("M", bound=Machine)
-P = ParamSpec("P")
-R = TypeVar("R")
-
 REQUEST_SECONDS = 5.0
 
 
-class Member(Generic[M]):
+class Member[M: Machine]:
     """A cluster member that runs a custom state machine inside your own ASGI application.
 
     The application must run the member's lifespan, and serve `asgi` at the member's URL:
@@ -277,7 +271,7 @@ class Member(Generic[M]):
     # -- commands and reads -------------------------------------------------------------------------------------------
 
     @accepts_command_keyword
-    async def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    async def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Replicates a command, waits until it has been applied, and returns its result.
 
         `command` is a `@command` method of the state machine's class, as in `await member.do(Bank.open, "ann", 100)`.
@@ -321,7 +315,7 @@ class Member(Generic[M]):
         """
         return Waiting(self._backends, "", seconds)
 
-    async def query(self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    async def query[R, **P](self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Runs a `@query` method and returns its result, as in `await member.query(Bank.balance, "ann")`.
 
         The query is linearizable, so it sees every command that was acknowledged before the call. If the leader
@@ -338,9 +332,9 @@ class Member(Generic[M]):
         result: R = await backend.run(backend.calls.query(query, arguments, named))
         return result
 
-    def watch_query(
+    def watch_query[R, **P](
         self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs
-    ) -> AsyncGenerator[R, None]:
+    ) -> AsyncGenerator[R]:
         """Yields the current result of a query, and then each new result. The iteration never ends by itself.
 
             async for flag in member.watch_query(Flags.get, "dark-mode"): ...
@@ -418,14 +412,14 @@ class Member(Generic[M]):
         return await self._backends.current.run(cluster_admin.snapshot(self._runner.running_node()))
 
 
-class Once(Generic[M]):
+class Once[M: Machine]:
     """Runs a command with a given idempotency key. `Member.once` returns this object."""
 
     def __init__(self, backends: Backends, key: str) -> None:
         self._backends, self._key = backends, key
 
     @accepts_command_keyword
-    async def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    async def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Works like `Member.do`, but uses the idempotency key that was passed to `once`.
 
         If a command already ran with that key within the last five minutes, this method returns the stored result
@@ -450,7 +444,7 @@ class Once(Generic[M]):
         return Waiting(self._backends, self._key, seconds)
 
 
-class Waiting(Generic[M]):
+class Waiting[M: Machine]:
     """Runs commands. If a command raises `NotYet`, the call waits for it to succeed, up to a time limit.
 
     `Member.waiting` returns this object.
@@ -459,7 +453,7 @@ class Waiting(Generic[M]):
     def __init__(self, backends: Backends, key: str, seconds: float) -> None:
         self._backends, self._key, self._seconds = backends, key, checked_keyed_wait(key, seconds)
 
-    async def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    async def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Works like `Member.do`, but raises `NotYet` only after the wait time has expired."""
         backend = self._backends.current
         result: R = await backend.run(backend.calls.do(self._key, command, arguments, named, self._seconds))

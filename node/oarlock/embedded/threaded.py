@@ -1,11 +1,9 @@
 """Defines `ThreadedMember`, which runs one cluster member inside a synchronous program, such as Flask or Django."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager
 from types import TracebackType
-from typing import Concatenate, Generic, ParamSpec, Self, TypeVar, cast
+from typing import Concatenate, Self, cast
 
 from oarlock.embedded import cluster_admin
 from oarlock.embedded.calls import Calls, checked_key, checked_keyed_wait
@@ -18,12 +16,8 @@ from oarlock.runtime.node import Node
 from oarlock.typed import Machine
 from oarlock.typed.failed_timers import FailedTimers
 
-M = TypeVar("M", bound=Machine)
-P = ParamSpec("P")
-R = TypeVar("R")
 
-
-class ThreadedMember(Generic[M]):
+class ThreadedMember[M: Machine]:
     """A member that runs in a background thread, as returned by `Member.in_thread`.
 
     Use it in a `with` block, or call `start` and `stop`. Its methods block, and any number of threads may call them at
@@ -90,7 +84,7 @@ class ThreadedMember(Generic[M]):
         """Works like `Member.ready`. After `timeout` seconds, it raises `Error` with the code `timeout`."""
         self._thread.run(lambda: self._runner.ready(timeout), seconds=timeout)
 
-    def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Replicates a command and returns its result, like `Member.do`."""
         return ThreadedOnce(self, "").do(command, *arguments, **named)
 
@@ -102,16 +96,16 @@ class ThreadedMember(Generic[M]):
         """Returns an object whose `do` method waits while the command raises `NotYet`, like `Member.waiting`."""
         return ThreadedWaiting(self, "", seconds)
 
-    def query(self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    def query[R, **P](self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Runs a linearizable query and returns its result, like `Member.query`."""
         # The time limit applies once to the wait for a thread, and once to the query itself.
         seconds = self._runner.timeout + 2 * self._runner.settings.query_timeout_seconds
         result: R = self._thread.run(lambda: self._calls.query(query, arguments, named), seconds=seconds)
         return result
 
-    def watch_query(
+    def watch_query[R, **P](
         self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs
-    ) -> Generator[R, None, None]:
+    ) -> Generator[R]:
         """Yields the current result of a query, and then waits for each new result, like `Member.watch_query`."""
         return self._backends.current.live.watch_from_thread(self._thread, query, arguments, named)
 
@@ -164,17 +158,17 @@ class ThreadedMember(Generic[M]):
         """Permanently removes this member from the cluster, like `Member.leave`."""
         self._thread.run(lambda: cluster_admin.leave(self._backends.current.node_with_peers()), changes=True)
 
-    def _inspect(self, read: Callable[[Node], R]) -> R:
+    def _inspect[R](self, read: Callable[[Node], R]) -> R:
         return self._thread.inspect(read)
 
 
-class ThreadedOnce(Generic[M]):
+class ThreadedOnce[M: Machine]:
     """Runs a command with a given idempotency key. `ThreadedMember.once` returns this object."""
 
     def __init__(self, member: ThreadedMember[M], key: str) -> None:
         self._member, self._key = member, key
 
-    def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Replicates a command with the idempotency key and returns its result, like `Once.do`."""
         member = self._member
         result: R = member._thread.run(
@@ -192,7 +186,7 @@ class ThreadedOnce(Generic[M]):
         return ThreadedWaiting(self._member, self._key, seconds)
 
 
-class ThreadedWaiting(Generic[M]):
+class ThreadedWaiting[M: Machine]:
     """Runs commands. If a command raises `NotYet`, the call waits for it to succeed, up to a time limit.
 
     `ThreadedMember.waiting` returns this object.
@@ -201,7 +195,7 @@ class ThreadedWaiting(Generic[M]):
     def __init__(self, member: ThreadedMember[M], key: str, seconds: float) -> None:
         self._member, self._key, self._seconds = member, key, checked_keyed_wait(key, seconds)
 
-    def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    def do[R, **P](self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Works like `ThreadedMember.do`, but raises `NotYet` only after the wait time has expired."""
         member = self._member
         result: R = member._thread.run(

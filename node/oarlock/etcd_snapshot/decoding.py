@@ -1,8 +1,6 @@
 """Decodes the records in etcd's buckets. It performs no I/O, and raises DamagedSnapshot for an invalid record."""
 
-from __future__ import annotations
-
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
@@ -19,10 +17,7 @@ _VARINT, _LENGTH_DELIMITED = 0, 2
 _QUOTED_BYTES: Final = 200
 
 
-M = TypeVar("M", bound=Message)
-
-
-def decode_message(message_type: type[M], record: bytes) -> M:
+def decode_message[M: Message](message_type: type[M], record: bytes) -> M:
     """Decodes a protobuf message. An unknown field is ignored, unless its wire type indicates damage."""
     try:
         message = message_type.FromString(record)

@@ -18,18 +18,13 @@ Details of safety rule 39 (duplicate processes):
   acknowledged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from oarlock.peers.handshake import Handshake, Process
 from oarlock.raft.types import NodeId
 
 MAX_TRACKED = 64  # At this limit, a new record replaces the oldest record: rule 33 (bounded resources).
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
 class _Suspect(NamedTuple):
@@ -104,7 +99,7 @@ class Duplicates:
             self._confirmed = {key: at for key, at in self._confirmed.items() if self._now - at < self._keep_ticks}
 
 
-def _put(records: dict[K, V], key: K, value: V) -> None:
+def _put[K, V](records: dict[K, V], key: K, value: V) -> None:
     if len(records) >= MAX_TRACKED:
         del records[next(iter(records))]
     records[key] = value

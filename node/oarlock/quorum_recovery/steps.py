@@ -15,10 +15,8 @@ generator that yields the admin API call to make and receives the result:
 Any step can be interrupted at any point, and another caller can start it again at any time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Generator, Iterable, Mapping
-from typing import NamedTuple, TypeAlias, TypeVar
+from typing import NamedTuple
 
 from pydantic import BaseModel
 
@@ -40,8 +38,6 @@ from oarlock.wire.admin_models import (
 
 BARRIER_SECONDS = 5
 
-T = TypeVar("T")
-
 
 class AdminCall(NamedTuple):
     url: str  # The member's peer URL.
@@ -55,8 +51,8 @@ class AdminFailure(NamedTuple):
     why: str
 
 
-AdminReply: TypeAlias = BaseModel | AdminFailure | None
-RecoverySteps: TypeAlias = Generator[AdminCall, AdminReply, T]
+type AdminReply = BaseModel | AdminFailure | None
+type RecoverySteps[T] = Generator[AdminCall, AdminReply, T]
 
 
 class StepResults(NamedTuple):

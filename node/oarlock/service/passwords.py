@@ -19,8 +19,6 @@ Details of safety rule 36 (replicated permissions):
 * A user with a password also accepts a certificate, but only from a client CA.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hmac
@@ -32,7 +30,7 @@ from functools import partial
 from hashlib import sha256
 from math import inf
 from time import perf_counter
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, cast
 
 import bcrypt
 
@@ -43,8 +41,6 @@ from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.errors import ServiceError, invalid_argument
 from oarlock.service.long_operations import WaitForDisconnect, WaitingClient
-
-T = TypeVar("T")
 
 COST: Final = 10  # etcd's default
 MAX_PASSWORD_BYTES: Final = 72  # bcrypt ignores all further bytes.
@@ -80,7 +76,7 @@ def session_token(user: Token | None, password: bytes) -> str | None:
 
 
 @dataclass(slots=True, eq=False)
-class _Job(Generic[T]):
+class _Job[T]:
     """A computation for a worker thread. It is skipped if nobody is waiting for it when its turn comes."""
 
     compute: Callable[[], T]
@@ -168,7 +164,7 @@ class Passwords:
         if len(self._logins) > MAX_TOKENS:
             del self._logins[next(iter(self._logins))]
 
-    def _submit(self, compute: Callable[[], T], usage: RequestUsage, name: str) -> _Job[T]:
+    def _submit[T](self, compute: Callable[[], T], usage: RequestUsage, name: str) -> _Job[T]:
         source, connection = usage.account.connection_name, usage.account
         if not _has_room(len(self._queue), self._queued[source], self._queued[connection]):
             message = (
@@ -182,7 +178,7 @@ class Passwords:
             self._workers.add(asyncio.create_task(self._work()))
         return job
 
-    async def _wait(self, job: _Job[T], usage: RequestUsage, disconnect: WaitForDisconnect) -> T:
+    async def _wait[T](self, job: _Job[T], usage: RequestUsage, disconnect: WaitForDisconnect) -> T:
         if job.outcome is None or not job.outcome.done():
             if not usage.reserve(WAITING_BYTES):
                 raise out_of_memory()
@@ -230,7 +226,7 @@ def _has_room(on_member: int, of_source: int, on_connection: int) -> bool:
     return on_member < MAX_WAITING + (MAX_WAITING // 4 if on_connection < LIGHT_WAITING else 0)
 
 
-def _take_shortcut(entries: dict[str, tuple[bytes, T]], name: str, fingerprint: bytes) -> T | None:
+def _take_shortcut[T](entries: dict[str, tuple[bytes, T]], name: str, fingerprint: bytes) -> T | None:
     """Returns the user's entry if it belongs to the same password. A different password deletes the entry."""
     if name not in entries:
         return None

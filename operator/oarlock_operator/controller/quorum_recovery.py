@@ -7,12 +7,9 @@ Invariants:
 * A recovery can be interrupted at any point. Another operator process can then start it again.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Mapping
-from typing import TypeVar
 from urllib.parse import urlsplit
 
 from oarlock.cluster.remedies import NO_INTACT_MEMBER
@@ -40,8 +37,6 @@ from ..planner.actions import Recover, Reset, Unfreeze, Wait
 from ..state.observed import ObservedState, Pod
 from .eviction import ActionDeferred
 
-T = TypeVar("T")
-
 HARMLESS_CODES = ("idle", "removed")  # the error codes of members that have no vote and no data to recover
 
 
@@ -51,7 +46,7 @@ def explain_timeout(action: Recover | Unfreeze, world: ObservedState) -> Wait:
     return Wait("RecoveryBlocked", f"{why} {_explain_cancellation(world)}" if isinstance(action, Recover) else why)
 
 
-async def run_steps(steps: RecoverySteps[T], world: ObservedState, members: MemberClient) -> T:
+async def run_steps[T](steps: RecoverySteps[T], world: ObservedState, members: MemberClient) -> T:
     reply: AdminReply = None
     while True:
         try:

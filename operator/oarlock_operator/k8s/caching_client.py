@@ -4,15 +4,12 @@ Reads come from the cache only inside `cached_reads`. Once such a block has rece
 rejects its writes. See safety rule 44 (one operator per cluster).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 from .. import names
 from ..api.base import Manifest
@@ -22,8 +19,6 @@ from .read_cache import Query, ReadCache
 
 MAX_CONCURRENT_READS = 16
 MAX_CONCURRENT_SCANS = 4  # A scan of all Pods can take many seconds, so it must not occupy the slot of a read.
-
-_Result = TypeVar("_Result")
 
 
 class DirectReadsNeeded(Exception):
@@ -48,7 +43,7 @@ def cached_reads() -> Iterator[None]:
         _poll_state.reset(token)
 
 
-async def poll(attempt: Callable[[], Awaitable[_Result]]) -> _Result:
+async def poll[Result](attempt: Callable[[], Awaitable[Result]]) -> Result:
     """Runs `attempt` with cached reads. An attempt that needs to write is abandoned and repeated with direct reads.
 
     This is for reconciles that alternate between reading and writing. They must not catch DirectReadsNeeded.

@@ -13,14 +13,12 @@ history_checker.py relies on revisions for the order of operations, this search 
   exhausts any budget.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Sequence
 from enum import Enum, StrEnum
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from tests.support.load.history_checker import Outcome, Read, Seen, Write
 
@@ -42,11 +40,8 @@ class Verdict(Enum):
 ILLEGAL = Verdict.ILLEGAL
 """`step` returns this for an impossible operation. None cannot be used, because it may be a valid state."""
 
-What = TypeVar("What", bound=Hashable)
-State = TypeVar("State", bound=Hashable)
 
-
-class Operation(NamedTuple, Generic[What]):
+class Operation[What: Hashable](NamedTuple):
     begin: float
     end: float  # math.inf if the response was lost
     what: What  # the request and its response, which are passed to `step`
@@ -56,7 +51,7 @@ def _never() -> bool:
     return False
 
 
-def linearizable(
+def linearizable[What: Hashable, State: Hashable](
     operations: Sequence[Operation[What]],
     step: Callable[[State, What], State | Verdict],
     initial: State,
@@ -108,7 +103,7 @@ def linearizable(
     return Decision.YES
 
 
-def _equal_predecessors(operations: Sequence[Operation[What]]) -> list[int]:
+def _equal_predecessors[What: Hashable](operations: Sequence[Operation[What]]) -> list[int]:
     """Returns, for each operation, the bit of the equal operation that must be linearized before it, or 0.
 
     Equal requests with lost responses are interchangeable, because the earliest can take effect whenever a later one
@@ -131,7 +126,7 @@ class _Timeline:
     A call precedes a return with the same time, because intervals are closed.
     """
 
-    def __init__(self, operations: Sequence[Operation[What]]) -> None:
+    def __init__[What: Hashable](self, operations: Sequence[Operation[What]]) -> None:
         events = sorted(
             [(one.begin, False, number) for number, one in enumerate(operations)]
             + [(one.end, True, number) for number, one in enumerate(operations)]

@@ -12,20 +12,18 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Sequence
 from dataclasses import InitVar, dataclass, field
 from decimal import Decimal
-from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, Optional, TypedDict, TypeVar, Union
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import attrs
 import msgspec
 import pytest
-from typing_extensions import TypeAliasType
 
 from oarlock.codec import Codec
 from oarlock.codec.legacy.encoding import pack
 from oarlock.codec.wire import MAX_DEPTH
 
-T = TypeVar("T")
 BERLIN = ZoneInfo("Europe/Berlin")
 
 
@@ -49,18 +47,18 @@ class UrgentJob(Job):
 
 
 @dataclass
-class Box(Generic[T]):
+class Box[T]:
     item: T
 
 
 @dataclass
-class Boxes(Box[list[T]]):
-    more: Optional["Boxes[T]"] = None
+class Boxes[T](Box[list[T]]):
+    more: Boxes[T] | None = None
 
 
 class Options(TypedDict):
     z: int
-    a: "NotRequired[str]"
+    a: NotRequired[str]
 
 
 class Point(NamedTuple):
@@ -76,7 +74,7 @@ class Level(enum.IntEnum):
     LOW = 1
 
 
-Tree = TypeAliasType("Tree", Union[int, list["Tree"], dict[str, "Tree"]])  # noqa: UP007
+type Tree = int | list[Tree] | dict[str, Tree]
 
 EXACT = [
     (int, -(10**30)),

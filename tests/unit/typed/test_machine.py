@@ -1,12 +1,10 @@
 """A user's machine: what a class may be, and what its commands change."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import functools
 import uuid
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 import pytest
@@ -14,8 +12,6 @@ import pytest
 from oarlock import Machine, MachineError, Rejected, Table, Value, command, query
 from oarlock.errors import Error
 from oarlock.testing import LocalMember
-
-T = TypeVar("T")
 
 
 @dataclasses.dataclass
@@ -193,7 +189,7 @@ class Hostile(Exception):
         raise SystemExit
 
 
-class Box(msgspec.Struct, Generic[T]):
+class Box[T](msgspec.Struct):
     items: list[T]
 
 

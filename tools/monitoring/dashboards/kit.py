@@ -5,12 +5,10 @@
 * Panel IDs are assigned sequentially, so the generated file is reproducible.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Literal, TypeVar
+from typing import Literal
 
 from grafana_foundation_sdk.builders import common as build_common
 from grafana_foundation_sdk.builders import dashboard as build
@@ -21,7 +19,6 @@ from tools.monitoring.dashboards.promql import EVERY, STEP
 SOURCE = dashboard.DataSourceRef(type_val="prometheus", uid="${datasource}")
 Colour = Literal["green", "orange", "red"]
 Panel = stat.Panel | timeseries.Panel | statetimeline.Panel
-P = TypeVar("P", stat.Panel, timeseries.Panel, statetimeline.Panel)
 
 
 @dataclass(frozen=True)
@@ -124,7 +121,7 @@ def _value_map(words: dict[int, tuple[str, str]]) -> dashboard.ValueMap:
     return dashboard.ValueMap(options=options)
 
 
-def _filled(
+def _filled[P: (stat.Panel, timeseries.Panel, statetimeline.Panel)](
     panel: P, title: str, description: str, unit: str, queries: Sequence[Query], *, size: tuple[int, int], latest: bool
 ) -> P:
     span, height = size

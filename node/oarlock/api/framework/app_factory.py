@@ -3,13 +3,11 @@
 These applications return every error as RFC 9457 problem details, and reject input that they do not understand.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from fastapi import APIRouter, Depends, FastAPI, Request
 from fastapi.exceptions import RequestValidationError
@@ -32,8 +30,6 @@ from oarlock.runtime.node import Node
 from oarlock.runtime.replica.types import NO_CLIENT
 from oarlock.version import __version__
 from oarlock.wire.problem import Problem
-
-T = TypeVar("T")
 
 PROBLEM = "application/problem+json"
 PROBLEM_RESPONSE = {
@@ -128,7 +124,7 @@ STRICT_QUERY = Depends(_reject_unknown_parameters)
 """The dependency of a read that rejects unknown query parameters. Routes that write always do."""
 
 
-async def with_timeout(work: Awaitable[T], seconds: float, operation: str, *, changes: bool = True) -> T:
+async def with_timeout[T](work: Awaitable[T], seconds: float, operation: str, *, changes: bool = True) -> T:
     """Awaits `work`, and raises a timeout error if it has not finished after `seconds` plus one second.
 
     `work` is expected to time out after `seconds` on its own. This function is a safeguard in case it does not.
@@ -151,7 +147,7 @@ class _Request(Request):
             return loads(body.decode(json.detect_encoding(body)))
         except DuplicateKey as e:
             raise HTTPException(400, f"invalid request body: {e}") from None
-        except (UnicodeDecodeError, RecursionError):
+        except UnicodeDecodeError, RecursionError:
             detail = "the request body is not valid text, or is nested too deeply; send JSON encoded as UTF-8"
             raise HTTPException(400, detail) from None
 

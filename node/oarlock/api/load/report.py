@@ -1,11 +1,9 @@
 """Reports one member's own load. The other members fetch this report from `GET /admin/load` on the peer port."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import chain
 from time import perf_counter
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import asdict
@@ -18,8 +16,6 @@ from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.long_operations import Steps, run_steps
 from oarlock.wire.admin_models import name_of
 from oarlock.wire.load_models import DEFAULT_SECONDS, MAX_SECONDS, MIN_SECONDS, LoadRates, SlowRequestReport
-
-T = TypeVar("T")
 
 REPORT_PATH: Final = "/admin/load"
 
@@ -35,7 +31,7 @@ def parse_seconds(query: Mapping[str, bytes]) -> int:
     return number(query, "seconds", MIN_SECONDS, MAX_SECONDS) or DEFAULT_SECONDS
 
 
-async def run_report_steps(node: Node, steps: Steps[T]) -> T:
+async def run_report_steps[T](node: Node, steps: Steps[T]) -> T:
     """Runs the steps as their own kind of work, so that they do not queue behind the callers that cause an overload."""
     return await run_steps(node.scheduler, RequestUsage(flow=("reporting",)), steps)
 

@@ -1,10 +1,8 @@
 """Implements the commands that instruct an archiver through its store: `archive request-base` and `take-over`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import typer
 
@@ -17,7 +15,6 @@ from oarlock.cli.options import OutputOption, TimeoutOption
 from oarlock.cli.output import UNKNOWN, CommandError, Output, print_change, print_note
 from oarlock.object_store.interface import BackupStore, StoreError
 
-T = TypeVar("T")
 POLL_SECONDS = 1.0
 
 
@@ -56,7 +53,7 @@ def take_over(
     print_change("", {"owner": owner, "former_owner": former}, output)
 
 
-def _run(work: Coroutine[Any, Any, T]) -> T:
+def _run[T](work: Coroutine[Any, Any, T]) -> T:
     try:
         return asyncio.run(work)
     except StoreError as error:

@@ -4,11 +4,9 @@ See safety rule 37 (quorum recovery). The decisions are made in `oarlock.quorum_
 command asks for confirmation before the one irreversible step, and it can be interrupted at any point and run again.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Collection, Mapping
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import httpx
 import typer
@@ -41,8 +39,6 @@ from oarlock.quorum_recovery.steps import (
     reset,
 )
 from oarlock.wire.admin_models import MemberModel, RecoverResponse, State, StatusResponse
-
-T = TypeVar("T")
 
 StatusReplies = Mapping[str, StatusResponse | AdminFailure]
 
@@ -150,7 +146,7 @@ def recover_cluster(
     print_change(successor, {"cluster_id": successor, "quarantine": quarantine, "voters": voters}, output)
 
 
-def run_steps(admin: AdminClient, steps: RecoverySteps[T]) -> T:
+def run_steps[T](admin: AdminClient, steps: RecoverySteps[T]) -> T:
     """Runs the generator `steps`, which implements a part of the recovery, and returns its result.
 
     The generator yields admin API requests. This function sends each request, and passes the response back.

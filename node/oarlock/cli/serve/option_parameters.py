@@ -1,17 +1,14 @@
 """Turns the options that are declared on dataclass fields into the parameters of a Typer command, and back."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import MISSING
-from typing import Any, TypeVar, get_type_hints
+from typing import Any, get_type_hints
 
 import typer
 
 from oarlock.runtime.options import Section, declared_options
 
-T = TypeVar("T")
 Command = Callable[..., None]
 
 
@@ -29,7 +26,7 @@ def with_options(*groups: type) -> Callable[[Command], Command]:
     return decorate
 
 
-def from_options(group: Callable[..., T], values: Mapping[str, Any], **other_fields: Any) -> T:
+def from_options[T](group: Callable[..., T], values: Mapping[str, Any], **other_fields: Any) -> T:
     """Creates a dataclass from the values that a command received, and from the fields that no option sets."""
     converted = {}
     for field, option in declared_options(group):

@@ -1,12 +1,10 @@
 """Implements `oarlock top`, which shows the cluster's overview or its load by caller in a terminal."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import time
 from collections.abc import Callable
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 import typer
@@ -23,8 +21,6 @@ from oarlock.cli.top.load_layout import load_lines
 from oarlock.cli.top.source import ClusterSource
 from oarlock.errors import CallError
 from oarlock.wire.load_models import DEFAULT_SECONDS, MAX_SECONDS, MIN_SECONDS
-
-T = TypeVar("T")
 
 RETRY_SECONDS: Final = 0.5
 LOAD_INTERVAL_SECONDS: Final = 1.0
@@ -111,7 +107,9 @@ def _print_once(lines_for_width: Callable[[int], list[Line]]) -> None:
         print_result("\n".join(line.text for line in lines_for_width(sys.maxsize)))
 
 
-def _follow(report: T, fetch_next: Callable[[T], T], layout: Callable[[T], list[Line]], pause_seconds: float) -> None:
+def _follow[T](
+    report: T, fetch_next: Callable[[T], T], layout: Callable[[T], list[Line]], pause_seconds: float
+) -> None:
     """Redraws the screen until the user quits.
 
     While no member responds, the last report stays on the screen below a notice that it is outdated.

@@ -5,10 +5,9 @@ object is decoded or constructed. It reports only assignments that it has observ
 ignores the field. It cannot observe a constructor that is not Python code, such as the constructor of a Struct.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
+from annotationlib import Format
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from types import FrameType
@@ -32,7 +31,7 @@ class Assignments:
             self._fields.setdefault(part.cls, {})[part.name] = part.field
         constructors = {cls: inspect.getattr_static(cls, "__init__") for cls in self._fields}
         self._constructors = {
-            cls: (function.__code__, inspect.signature(function).parameters)
+            cls: (function.__code__, inspect.signature(function, annotation_format=Format.FORWARDREF).parameters)
             for cls, function in constructors.items()
             if inspect.isfunction(function)
         }

@@ -15,8 +15,6 @@ Details of safety rule 3 (no silent truncation):
   an empty frame within 10 ms of becoming idle.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import queue
@@ -24,7 +22,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
@@ -64,8 +62,7 @@ class Durable(Struct, frozen=True):
     wal_bytes: int
 
 
-Item: TypeAlias = "Submission | Callable[[], None] | None"
-T = TypeVar("T")
+type Item = "Submission | Callable[[], None] | None"
 
 
 class WalThread:
@@ -128,7 +125,7 @@ class WalThread:
         self.put(_noop if frees_space else run)
         return future
 
-    def inspect(self, view: Callable[[Wal], T]) -> T:
+    def inspect[T](self, view: Callable[[Wal], T]) -> T:
         """Calls `view(wal)` on the caller's thread, and returns the result.
 
         Unlike `call`, this method is not delayed by a write that waits for disk space.
@@ -262,7 +259,7 @@ class WalThread:
             self._set_disk_full(full=False)
         return not is_complete
 
-    def _timed(self, work: Callable[..., T], *arguments: int) -> T:
+    def _timed[T](self, work: Callable[..., T], *arguments: int) -> T:
         """Runs `work`, and reports its end if it was slow. An append that waits behind it would otherwise seem hung."""
         started_at = self._clock()
         result = work(*arguments)

@@ -3,13 +3,10 @@
 The steps only return what they have found. `Lifecycle` orders them, and changes the stage.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from oarlock.base.event_logging import log
 from oarlock.machine import errors as machine_errors
@@ -25,8 +22,6 @@ from oarlock.runtime.startup.log_summary import LogSummary, read_log_summary, su
 from oarlock.runtime.startup.repair_jump import recover_with_jump
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.errors import Corrupt
-
-T = TypeVar("T")
 
 # If a command hung, the member waits this long before replaying it, so that a user can read the remedy in the status.
 HOLD_SECONDS = 30.0
@@ -102,7 +97,7 @@ class Opener:
             origin = await copy_detection.find_origin(parts, self._transport, summary.configurations)
             if origin is None and (scope := copy_detection.unbound_scope(parts, summary.configurations)) is not None:
                 await self._retry_until_space(lambda: parts.identity_writer.write(scope=scope))
-        except (Exception, asyncio.CancelledError):  # GeneratorExit is excluded: it occurs only after the loop stops.
+        except Exception, asyncio.CancelledError:  # GeneratorExit is excluded: it occurs only after the loop stops.
             recovered.close()
             raise
         if origin is None:
@@ -110,7 +105,7 @@ class Opener:
         recovered.close()
         return Copy(origin, summary)
 
-    async def _retry_until_space(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def _retry_until_space[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Runs `work`, and retries it while the host is out of disk space or other resources.
 
         If this task is canceled, it waits for `work` and closes the files that `work` opened. This ensures that no

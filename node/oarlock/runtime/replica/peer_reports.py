@@ -5,10 +5,7 @@ result. The leader keeps reports from at most `PEERS_REMEMBERED` peers, and drop
 (state hash comparison) and 33 (bounded resources).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TypeVar
 
 from oarlock.peers.messages import Compared, Diverged, Report
 from oarlock.raft.core import Core
@@ -30,8 +27,6 @@ from oarlock.runtime.replica.state_hash_comparison import (
 )
 
 PEERS_REMEMBERED = 256
-
-T = TypeVar("T")
 
 
 class PeerReports:
@@ -279,7 +274,7 @@ class PeerReports:
         return (message.sender, message.term) == (self._core.leader, self._core.term)
 
 
-def remember(table: dict[NodeId, T], peer: NodeId, value: T) -> None:
+def remember[T](table: dict[NodeId, T], peer: NodeId, value: T) -> None:
     """Stores the latest value for `peer`. If the table is full, evicts the peer that was updated least recently."""
     table.pop(peer, None)
     table[peer] = value

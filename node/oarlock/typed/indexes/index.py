@@ -4,14 +4,12 @@ An index has one entry for each indexed row. The entry is a row with the key
 `!index:<name> 0x00 <encoded index key> <encoded table key>` and a placeholder value.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import json
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self
 
 from oarlock.errors import Rejected
 from oarlock.typed.errors import IndexMismatch, VersionNotActive
@@ -24,14 +22,6 @@ from oarlock.typed.pages import Page, decode_cursor, encode_cursor
 from oarlock.typed.rows.buffer import ABSENT, RAW, Rows
 from oarlock.typed.rows.source import Changes, table_of
 from oarlock.typed.tables import Prefix, TableField, format_type, keys_between, range_of
-
-if TYPE_CHECKING:
-    import typing_extensions
-
-    K = typing_extensions.TypeVar("K", default=Any)
-    V = typing_extensions.TypeVar("V", default=Any)
-else:
-    K, V = TypeVar("K"), TypeVar("V")
 
 ENTRY_VALUE: Final = b"\xc0"
 MAX_ENTRY_BYTES: Final = 1970  # LMDB's limit is 1,978.
@@ -46,7 +36,7 @@ def prefix_of(name: str) -> bytes:
     return b"!index:" + name.encode() + b"\0"
 
 
-class Index(Generic[K, V]):
+class Index[K = Any, V = Any]:
     """Orders the rows of a table by a key that a function computes from each value. Declare it in a `Machine`:
 
         due = Index("jobs", lambda job: (job.queue, job.run_at))

@@ -5,20 +5,14 @@ a follower apply commands from different call sites. If a member is embedded, th
 frames.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable
-from typing import ParamSpec, TypeVar
 
 FRAMES = 1000
 
-P = ParamSpec("P")
-R = TypeVar("R")
 
-
-def with_equal_frames(function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+def with_equal_frames[**P, R](function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
     limit = sys.getrecursionlimit()
     sys.setrecursionlimit(_depth() + FRAMES)
     try:

@@ -9,8 +9,6 @@ also time limits for receiving a head, receiving a body and sending a response.
   sends its own error only for an incomplete request, and no application acts on an incomplete request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -176,7 +174,7 @@ class BoundedProtocol(HttpToolsProtocol):
         self._abandon_requests()
         super().connection_lost(exc)
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes) -> None:  # type: ignore[override]  # Transports pass only bytes.
         if self.ended or self.output.closed:
             return
         if self.deferred:

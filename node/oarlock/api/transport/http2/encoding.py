@@ -1,7 +1,5 @@
 """Encodes and decodes the parts of gRPC's protocol over HTTP/2: message prefixes, gzip, timeouts and statuses."""
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib
@@ -78,8 +76,8 @@ def content_bytes(data: bytearray, small_bytes: int, max_bytes: int) -> int:
     """
     if len(data) < PREFIX_BYTES:
         return 0
-    size: int
-    compressed, size = PREFIX.unpack_from(data)
+    prefix: tuple[int, int] = PREFIX.unpack_from(data)
+    compressed, size = prefix
     if not compressed:
         return size
     if size > small_bytes:
