@@ -11,7 +11,7 @@ const name = process.argv[2];
 const { OARLOCK_ENDPOINTS, OARLOCK_CA_FILE, OARLOCK_CLIENT_TOKEN } = process.env;
 
 const client = new Etcd3({
-  hosts: OARLOCK_ENDPOINTS.split(","),
+  hosts: OARLOCK_ENDPOINTS.split(","), // With TLS, use DNS names. IP addresses fail.
   credentials: OARLOCK_CA_FILE && { rootCertificate: readFileSync(OARLOCK_CA_FILE) },
   auth: OARLOCK_CLIENT_TOKEN && { username: "app", password: OARLOCK_CLIENT_TOKEN },
 });

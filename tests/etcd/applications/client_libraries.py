@@ -32,6 +32,8 @@ def worker(
 ) -> contextlib.AbstractContextManager[Application]:
     directory, command = installation.example(language)
     environment = {"PATH": os.environ["PATH"], **variables}
+    if language == "node":  # grpc-js sends the host as the TLS server name, and Node.js rejects an IP address there.
+        environment["OARLOCK_ENDPOINTS"] = environment["OARLOCK_ENDPOINTS"].replace("127.0.0.1", "localhost")
     return running(shlex.split(command.replace("alice", name)), logs / name, cwd=directory, env=environment)
 
 

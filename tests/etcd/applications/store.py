@@ -111,7 +111,7 @@ class Store:
 async def idle_members(root: Path, *, tls: bool) -> AsyncIterator[Store]:
     """Runs members that do not belong to a cluster yet."""
     if tls:
-        files = new_ca(root / "certificates").issue("member", ["127.0.0.1"])
+        files = new_ca(root / "certificates").issue("member", ["127.0.0.1", "localhost"])
         shutil.copy(files.authority, root / "ca.pem")
         options = ["--tls-cert", files.certificate, "--tls-key", files.key, "--tls-ca", files.authority]
         variables = {"OARLOCK_CA_FILE": "ca.pem", "ETCDCTL_CACERT": "ca.pem"}
