@@ -32,6 +32,8 @@ def worker(
 ) -> contextlib.AbstractContextManager[Application]:
     directory, command = installation.example(language)
     environment = {"PATH": os.environ["PATH"], **variables}
+    if language == "node":  # grpc-js sends the host as the TLS server name, and Node.js rejects an IP address there.
+        environment["OARLOCK_ENDPOINTS"] = environment["OARLOCK_ENDPOINTS"].replace("127.0.0.1", "localhost")
     return running(shlex.split(command.replace("alice", name)), logs / name, cwd=directory, env=environment)
 
 
@@ -109,5 +111,5 @@ async def test_worker_exits_if_its_lease_is_revoked(tmp_path: Path, language: st
 def test_guide_quotes_the_programs() -> None:
     (java,) = manual.code_blocks(GUIDE[LIBRARY_SECTIONS["java"]], "java")
     (javascript,) = manual.code_blocks(GUIDE[LIBRARY_SECTIONS["node"]], "js")
-    assert textwrap.indent(java, 8 * " ") in (EXAMPLES / "java/Worker.java").read_text()
+    assert textwrap.indent(java, 4 * " ") in (EXAMPLES / "java/Worker.java").read_text()
     assert javascript in (EXAMPLES / "node/worker.js").read_text()
