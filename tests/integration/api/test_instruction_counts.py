@@ -8,23 +8,23 @@ from benchmarks.instructions.callgrind import instructions_per_operation, missin
 from benchmarks.instructions.workloads import WORKLOADS
 
 INSTRUCTIONS = {
-    "put-1": 815_000,
+    "put-1": 773_000,
     "put-64": 218_000,
     "http-put-64": 177_000,
-    "compare-and-put-64": 283_000,
+    "compare-and-put-64": 281_000,
     "read-64": 183_000,
-    "bulk": 63_600,
-    "watched-bulk": 83_400,
-    "list": 38_700,
-    "count": 8_200,
-    "sweep": 101_000,
+    "bulk": 68_900,
+    "watched-bulk": 84_700,
+    "list": 41_400,
+    "count": 8_650,
+    "sweep": 99_800,
 }
-"""The baseline, as `python -m benchmarks.instructions` prints it with Debian 12's Python on x86-64, which CI uses.
+"""The baseline, as `python -m benchmarks.instructions` prints it with conda-forge's Python on x86-64, which CI uses.
 
 Record improvements here. If you raise a number, explain in the commit message why the additional work is necessary.
 """
 
-IS_BASELINE_BUILD = (sys.base_prefix, sys.version_info[:3], platform.machine()) == ("/usr", (3, 11, 2), "x86_64")
+IS_BASELINE_BUILD = sys.version.startswith("3.15.1 | packaged by conda-forge") and platform.machine() == "x86_64"
 # The same build differs only in the routines that its libraries select for the CPU, and in the layout of its memory.
 # A Python that was compiled without optimizations needs about half as many instructions again.
 LOWEST, HIGHEST = (0.9, 1.05) if IS_BASELINE_BUILD else (0.5, 1.75)
