@@ -1,4 +1,4 @@
-"""Runs Oarlock from another commit of this repository, with the interpreter and the dependencies of this checkout."""
+"""Runs Oarlock from another commit of this repository, with this interpreter. A release gets its own dependencies."""
 
 import argparse
 import functools
@@ -33,4 +33,5 @@ def sources_at(commit: str) -> pathlib.Path:
 @functools.cache
 def python_at(commit: str) -> tuple[str, ...]:
     """Returns the command that runs the members' Python on the compiled sources of `commit`."""
-    return ("env", f"PYTHONPATH={sources_at(commit)}/node", sys.executable)
+    packages = f":{releases.packages()}" if commit in releases.RELEASED else ""
+    return ("env", f"PYTHONPATH={sources_at(commit)}/node{packages}", sys.executable)

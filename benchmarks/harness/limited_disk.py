@@ -24,6 +24,8 @@ from benchmarks.harness.clusters import DATA
 from benchmarks.harness.processes import prioritize
 from tests.chaos.commands import run
 
+from oarlock.base import system
+
 QUEUE = {
     "scheduler": "none",
     "nr_requests": 32,
@@ -205,6 +207,6 @@ def calibrate(directory: pathlib.Path) -> dict[str, float]:
             "Random reads of 4 KiB per second": scattered(lambda at: os.preadv(direct, [page], at)),
             "Random writes of 4 KiB per second": scattered(lambda at: os.pwritev(direct, [page], at)),
             "Synced writes of 4 KiB per second, one at a time": scattered(
-                lambda at: os.pwritev(cached, [page], at, os.RWF_DSYNC), threads=1
+                lambda at: system.write_durably(cached, [page], at), threads=1
             ),
         }

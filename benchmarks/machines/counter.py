@@ -24,6 +24,7 @@ from benchmarks.machines.sample_cluster import COMMANDS, roles, sample_cluster, 
 from benchmarks.report.table import Report, format_rate, paired
 from tests.support.process_cluster import free_ports
 from tools.ci import tiers
+from tools.programs import python_packages
 
 SCRIPT = """wrk.method, wrk.path, wrk.body = "POST", "/v1/commands/add", '{"amount":1}'"""
 # An embedded member and the Python client add a UUIDv7 idempotency key to each command, which every member stores.
@@ -76,7 +77,7 @@ def _describe_options(options: Options) -> str:
 
 
 async def _pysyncobj(options: Options, seconds: int) -> Figure:
-    package = await asyncio.to_thread(baseline_packages.install, baseline_packages.PYSYNCOBJ)
+    package = await asyncio.to_thread(python_packages.install, baseline_packages.PYSYNCOBJ)
     async with processes("pysyncobj_counter", str(package), json.dumps(options)) as load:
         return await load(seconds)
 

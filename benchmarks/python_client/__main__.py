@@ -29,23 +29,19 @@ from benchmarks.python_client.servers import OarlockWithHistory, Server, network
 from benchmarks.report import page
 from tests.support import releases
 from tools.ci.tiers import ROOT
+from tools.programs import python_packages
 
 SECONDS = 1.5
 LOAD_SECONDS = 300  # A load that takes longer has failed.
-NEW_DEPENDENCIES = ("sniffio",)  # The previous release did not install these, and httpx is slower without them.
 
 
 def python_paths(directory: pathlib.Path) -> dict[str, str]:
     """Returns the complete module search path of each client."""
-    installed, peers = pathlib.Path(sysconfig.get_path("purelib")), str(baseline_packages.install(ETCD_CLIENTS))
+    installed, peers = pathlib.Path(sysconfig.get_path("purelib")), str(python_packages.install(ETCD_CLIENTS))
     releases.extract(releases.NEWEST, directory, "node")
-    (directory / "packages").mkdir()
-    for package in installed.iterdir():
-        if not package.name.startswith(NEW_DEPENDENCIES):
-            (directory / "packages" / package.name).symlink_to(package)
     return {
         OURS: f"{ROOT}/node:{installed}",
-        RELEASED: f"{directory}/node:{directory}/packages",
+        RELEASED: f"{directory}/node:{releases.packages()}",
         PEER_ON_OARLOCK: peers,
         PEER_ON_ETCD: peers,
     }

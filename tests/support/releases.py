@@ -5,12 +5,15 @@ record its data with `tests/golden/releases/record.py`. A test that depends on t
 that release instead of `NEWEST`.
 """
 
+import functools
 import os
 import pathlib
 import subprocess
 import sys
+import tempfile
 
 import pytest
+from tools.programs import python_packages
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0 = "c3a9aec", "1fb3915a", "4b0eadbd", "c2b4f881", "0fefe73e"
@@ -36,10 +39,24 @@ def extract(commit: str, directory: pathlib.Path, *paths: str) -> None:
     subprocess.run(["tar", "-x", "-C", directory], input=done.stdout, check=True)
 
 
+@functools.cache
+def packages() -> pathlib.Path:
+    """Returns a directory with the member's dependencies in the versions that `NEWEST` has locked.
+
+    The current versions exceed that release's upper bounds. Its lmdb has to be compiled, which needs a C compiler.
+    """
+    with tempfile.TemporaryDirectory() as directory:
+        extract(NEWEST, pathlib.Path(directory), "requirements/node.txt")
+        return python_packages.install(pathlib.Path(directory, "requirements/node.txt"))
+
+
 def python(commit: str, directory: pathlib.Path) -> list[str]:
     """Extracts a release into `directory`, and returns the command that runs Python with its sources."""
     extract(commit, directory, "node", "operator")
-    sources = os.pathsep.join([f"{directory}/node", f"{directory}/operator", os.environ.get("PYTHONPATH", "")])
+    paths = [directory / "node", directory / "operator", packages()]
+    if commit in RELEASED and commit not in since(V0_3_0):
+        paths.append(ROOT / "tests/support/early_releases")
+    sources = os.pathsep.join([*map(str, paths), os.environ.get("PYTHONPATH", "")])
     command = ["env", f"PYTHONPATH={sources}", sys.executable]
     where = [*command, "-c", "import oarlock, oarlock_operator; print(oarlock.__file__, oarlock_operator.__file__)"]
     done = subprocess.run(where, capture_output=True, text=True, check=True).stdout
@@ -47,3 +64,7 @@ def python(commit: str, directory: pathlib.Path) -> list[str]:
         f"Python must import release {commit} from {directory}, but it imported {done}"
     )
     return command
+
+
+if __name__ == "__main__":
+    print(packages())

@@ -144,6 +144,11 @@ def valgrind() -> None:
         install(("valgrind", "gcc", "libc6-dev"))
 
 
+def earlier_dependencies() -> None:
+    """Installs the dependencies of earlier releases in advance, because many tests have no network."""
+    prepare(PYTHON, "-m", "tests.support.releases")
+
+
 def kubernetes() -> None:
     os.environ["KT_BIN"] = prepare("bash", "tools/kube/build.sh")
 
@@ -223,7 +228,7 @@ TIERS = (
         minutes=8,
         paths=("tests/integration",),
         options=WAITING,
-        preparations=(proxies_and_etcdctl, s3_server, azurite, valgrind),
+        preparations=(proxies_and_etcdctl, s3_server, azurite, valgrind, earlier_dependencies),
     ),
     Tier("operator", 4, ("tests/operator",), cpu_bound=True, options=PARALLEL),
     Tier(
@@ -267,7 +272,15 @@ TIERS = (
         options=PARALLEL,
         preparations=(kubernetes_if_possible,),
     ),
-    Tier("chaos", 9, ("tests/chaos",), options=("-s",), packages=CHAOS, requirements=ISOLATED),
+    Tier(
+        "chaos",
+        9,
+        ("tests/chaos",),
+        options=("-s",),
+        packages=CHAOS,
+        requirements=ISOLATED,
+        preparations=(earlier_dependencies,),
+    ),
     Tier(
         name="e2e",
         minutes=5.5,
@@ -285,7 +298,7 @@ ALERTS = Tier(  # Only the long tests run it.
     paths=("tests/alerts",),
     packages=(*CHAOS, "prometheus"),
     requirements=(*ISOLATED, host_capabilities.go),
-    preparations=(kubernetes,),
+    preparations=(kubernetes, earlier_dependencies),
     first_time=COMPILE_NOTICE,
 )
 DEPLOYMENT = Tier(  # Only the long tests run it.
@@ -302,7 +315,7 @@ KUBERNETES_STORE = Tier(  # Only the long tests run it.
     paths=("tests/etcd/kubernetes",),
     packages=E2E,
     requirements=(*CONTAINERS, host_capabilities.go),
-    preparations=(kubernetes, images, etcd_programs, kubernetes_integration_tests),
+    preparations=(kubernetes, images, etcd_programs, kubernetes_integration_tests, earlier_dependencies),
     first_time=COMPILE_NOTICE,
 )
 EXTRAS = {  # The Debian packages and the preparation of the Make targets that are not tiers.

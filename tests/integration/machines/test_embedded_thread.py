@@ -167,13 +167,14 @@ def test_caller_times_out_if_the_event_loop_is_blocked(tmp_path: Path, monkeypat
 def test_ctrl_c_at_any_point_of_a_call_reaches_the_caller_and_leaves_nothing_behind(
     member: ThreadedMember[Tally], recwarn: pytest.WarningsRecorder
 ) -> None:
-    """Python handles a signal when a function starts, and when a function that is written in C returns."""
+    """Python handles a signal when a function starts, and when a C function other than `__enter__` returns."""
 
     def is_interrupted_at(point: int) -> bool:
         points = itertools.count()
 
         def interrupt(frame: object, event: str, argument: object) -> None:
-            if event in ("call", "c_return") and next(points) == point:
+            is_entering = event == "c_return" and argument.__name__ == "__enter__"
+            if event in ("call", "c_return") and not is_entering and next(points) == point:
                 raise KeyboardInterrupt
 
         gc.disable()  # A collection would run the finalizers of unrelated objects in this thread.
