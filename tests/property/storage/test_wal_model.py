@@ -258,7 +258,9 @@ def test_model_detects_a_recovery_that_does_not_rewrite_the_tail(monkeypatch: py
             return real(self, found)
         last = found.segments[-1]
         headers = headers_after(self._files.contents(last.path), 0, last.sequence, last.nonce)
-        header = next(header for header in headers if header.end.offset == last.end)
+        header = next((header for header in headers if header.end.offset == last.end), None)
+        if header is None:  # The last segment has no complete frame to append to.
+            return real(self, found)
         found.tail, found.watermark = [], header.end
         real(self, found)
         self._end, self._crc = header.end, header.crc
