@@ -13,19 +13,7 @@ _DOCUMENTATION = ("title", "description", "examples")  # These keywords do not a
 
 def schema_of(declared: Any) -> str:
     """Returns a type's canonical schema, without documentation. Raises TypeError if msgspec does not support it."""
-    return canonical_text(_strip_enumerated_keys(msgspec.json.schema(declared)))
-
-
-def _strip_enumerated_keys(schema: Any) -> Any:
-    """Removes the description of dict keys that are an Enum or a Literal, which msgspec adds since version 0.23."""
-    if not isinstance(schema, dict):
-        return [_strip_enumerated_keys(part) for part in schema] if isinstance(schema, list) else schema
-    is_enumerated = schema.get("type") == "object" and {"$ref", "enum"} & set(schema.get("propertyNames", ()))
-    return {
-        key: _strip_enumerated_keys(value)
-        for key, value in schema.items()
-        if not (is_enumerated and key == "propertyNames")
-    }
+    return canonical_text(msgspec.json.schema(declared))
 
 
 def canonical_text(schema: dict[str, Any]) -> str:
@@ -87,6 +75,11 @@ class _Types(NamedTuple):
     seen: set[tuple[str, str]]
 
 
+def _without_empty_default(schema: dict[str, Any]) -> dict[str, Any]:
+    """Omits the result of a factory such as `list`, which release 0.7.0 stored only if it ran with msgspec 0.23."""
+    return {key: value for key, value in schema.items() if key != "default" or value not in ([], {})}
+
+
 def _extends(old: Any, new: Any, types: _Types) -> bool:
     if isinstance(old, dict) and isinstance(new, dict):
         if "$defs" in old or "$defs" in new:
@@ -97,6 +90,8 @@ def _extends(old: Any, new: Any, types: _Types) -> bool:
                 return True
             types.seen.add(pair)
             return _extends(types.old[pair[0]], types.new[pair[1]], types)
+        if "default" not in old or "default" not in new:
+            old, new = _without_empty_default(old), _without_empty_default(new)
         if old.keys() - new.keys() or new.keys() - old.keys() - {"properties"}:
             return False
         for key, before in old.items():

@@ -4,7 +4,7 @@ import enum
 import itertools
 import json
 from collections import deque
-from dataclasses import field, make_dataclass
+from dataclasses import dataclass, field, make_dataclass
 from decimal import Decimal
 from typing import Annotated, Any, Literal, NamedTuple
 from uuid import UUID, uuid4
@@ -14,7 +14,7 @@ import pydantic
 import pytest
 
 from oarlock.codec import Codec, Misfit, Signature, can_read, exact_schema_of, same_defaults, schema_of
-from oarlock.codec.legacy.schema import only_adds_fields
+from oarlock.codec.legacy.schema import is_same, only_adds_fields
 
 
 def record(name: str, *fields: Any) -> Any:
@@ -48,12 +48,18 @@ def table(values: Any, keys: Any = str) -> str:
     return json.dumps({"keys": json.loads(schema_of(keys)), "values": json.loads(schema_of(values))})
 
 
-def test_schema_of_enumerated_keys_is_the_same_with_every_version_of_msgspec(monkeypatch: pytest.MonkeyPatch) -> None:
-    released = {"type": "object", "propertyNames": {"pattern": "a"}, "additionalProperties": {"type": "object"}}
-    for keys in ({"enum": ["a"]}, {"$ref": "#/$defs/Color"}):  # These are the forms of msgspec 0.23.
-        newer = released | {"additionalProperties": {"type": "object", "propertyNames": keys}}
-        monkeypatch.setattr(msgspec.json, "schema", lambda _, newer=newer: newer)
-        assert json.loads(schema_of(dict)) == released
+@dataclass
+class Basket:
+    things: list[str] = field(default_factory=list)
+
+
+@pytest.mark.parametrize(("default", "is_accepted"), [([], True), (["pen"], False)])
+def test_stored_schema_may_have_the_empty_default_that_msgspec_0_23_adds(default: list[str], is_accepted: bool) -> None:
+    stored = json.loads(schema_of(Basket))
+    things = stored["$defs"]["Basket"]["properties"]["things"]
+    assert "default" not in things
+    things["default"] = default
+    assert is_same(json.dumps(stored), schema_of(Basket)) is is_accepted
 
 
 # Each entry holds the old type, the new type, an old value, and that value as the new type reads it.
