@@ -76,7 +76,9 @@ async def test_incomplete_requests_share_the_limit_on_request_bodies() -> None:
         body = message(bytes(80_000))
         first = await client.call(ECHO, body[:-1], end=False)
         await client.synchronize()
-        second, stream = await client.call(ECHO, body), await client.complete(DUPLEX, body)
+        second = await client.call(ECHO, body)
+        await client.synchronize()  # Otherwise, the next call could take the memory before this body has arrived.
+        stream = await client.complete(DUPLEX, body)
         assert (second.code, stream.code) == (None, Code.UNAVAILABLE)
         assert (await client.complete(ECHO, message(b"small"))).code is Code.OK
         await client.send(first, body[-1:], end=True)
