@@ -1,6 +1,6 @@
 """Runs the manual's Docker and Compose commands with a real Docker: `make test-long PART=deployment ONLY=docker`.
 
-The sandbox has no registry. Debian's Python and Prometheus are imported under the names of the official images, and
+The sandbox has no registry. A local Python and Prometheus are imported under the names of the official images, and
 Grafana does not run.
 """
 
