@@ -3,6 +3,12 @@
 An entry is applied as the cluster version at its index prescribes, so old logs replay as they did. Requests check only
 the versions above `OLDEST_SERVED_VERSION`. A version is final once it is released, so a new replicated command or
 format needs a number that no release announces.
+
+Details of safety rule 34 (mixed versions):
+
+* Each member announces the version that it supports in its handshake. Until a version is released, builds that announce
+  it can be incompatible with each other.
+* A member's options decide only which commands it admits, and never how it applies them.
 """
 
 from typing import Final

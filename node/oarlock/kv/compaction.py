@@ -26,6 +26,10 @@ frees no space until their tombstones are gone.
 
 The records `swept` and `freed` are local to each member, and are not part of the state hash. They describe the content
 of the state file, so they are stored in that file, and a snapshot includes them.
+
+Details of safety rule 24 (non-blocking apply):
+
+* A compaction command only advances the compaction revision, and leaves the deletion to the sweep.
 """
 
 from collections.abc import Callable

@@ -20,6 +20,7 @@ Details of safety rule 30 (idempotency records):
   twice changes nothing. It uses a reserve of 131,072 records, and gets no record beyond that.
 * A record holds the request's fingerprint, the status (including 412), the revision, and a result of up to 256 KiB (1
   KiB below cluster version 5, and 64 KiB for a custom state machine).
+* A different request with the same key is rejected, and so is an unknown UUIDv7 key that is over five minutes old.
 """
 
 import re

@@ -25,6 +25,7 @@ Details of safety rules 22 (store layout) and 50 (record checks):
   is read or a command names it, but not by counts, lists without values, range deletions or numeric range comparisons.
 * Only the scrub and the verification of a copy find damage to LMDB keys, rows, leases and idempotency records from
   before version 5. Before that version, they do not cover counters, schemas, staged parts, the configuration or tokens.
+* After `RecordDamaged`, the member does not apply the entry, and the leader does not log the execution.
 """
 
 import struct

@@ -16,6 +16,8 @@ Details of safety rule 35 (revision jump):
   minutes old, because they have expired, or if only a prefix is restored, because their writes may be missing.
 * Authentication stays enabled. The backup's tokens become invalid, unless the user keeps them.
 * A snapshot of etcd is converted into a backup, so this rule applies to it too.
+* The store is compacted at the new revision.
+* Only `--keep-revision` skips the jump, and only `--bump-revision` replaces the scale (`cluster/revision_jump.py`).
 """
 
 from pathlib import Path

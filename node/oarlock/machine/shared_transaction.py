@@ -23,6 +23,7 @@ Details of safety rule 49 (shared transactions):
 * After an abort or a failed commit, the member reapplies the uncommitted entries before the next read, and repeats no
   result or event. That needs only memory, so reads continue on a full disk. The applied index and the revision never go
   back, and no job starts until the commit succeeds. If reapplying finds damage, all reads fail until a repair.
+* A custom state machine commits each job, because other threads read its state.
 """
 
 import weakref

@@ -25,6 +25,7 @@ Details of safety rule 37 (quorum recovery):
   that nobody knows to be committed, so the choice ignores the commit index, and the survivor applies all its entries.
 * A damaged member is skipped and reported. An `Outdated` member blocks the recovery, because its intact log may have
   writes that the others lack.
+* The configurations that may be active are the latest one that is known to be committed, and all later ones.
 """
 
 from collections.abc import Collection, Iterable, Sequence

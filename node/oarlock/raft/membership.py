@@ -9,10 +9,8 @@ Invariants:
 * Every step is derived from the log alone, so that any later leader can continue the change.
 * The ID of a removed member becomes a tombstone and can never be added again.
 
-See safety rules 12 (conditional membership changes), 13 (unique peer URLs and promotion), 14 (joint consensus) and
-15 (IDs are never reused).
-
-Details of safety rules 13 (unique peer URLs and promotion) and 14 (joint consensus):
+Details of safety rules 12 (conditional membership changes), 13 (unique peer URLs and promotion), 14 (joint consensus)
+and 15 (IDs are never reused):
 
 * A learner without the flag `promote` may share the URL of the voter that it replaces. Two existing voters may share a
   URL temporarily, so that swapped addresses can be updated one at a time.
@@ -21,6 +19,9 @@ Details of safety rules 13 (unique peer URLs and promotion) and 14 (joint consen
 * A membership request returns when the final configuration is committed, or with 504 and the outcome `unknown`.
 * A leader that is not among the new voters does not count toward their majority, for commits or for reads. After the
   final commit, it sends `TimeoutNow` to the most up-to-date reachable voter, and steps down.
+* The ID in `if_config` is `<term>.<index>`, because entries of different terms can have the same index. A change fails
+  with 412 if that ID is outdated, the configuration is uncommitted or joint, or the leader's no-op is uncommitted.
+* The configuration keeps the latest 4,096 tombstones.
 """
 
 import re

@@ -13,6 +13,8 @@ Details of safety rule 62 (commit notices):
   first watcher, it sends an extra reply with the round 0, which confirms no read. The request ends with the connection.
 * A read index and the reply to a forwarded write are also notices.
 * Other followers learn of a commit from the next append, or from an extra heartbeat after 10 ms.
+* Batching may use the time that work is waiting anyway. A follower needs notices while it has a watcher, a live query,
+  a subscriber to events or a waiting call.
 """
 
 from collections.abc import Sequence

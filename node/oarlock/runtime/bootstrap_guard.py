@@ -17,6 +17,8 @@ Details of safety rule 16 (cluster ID binding):
   such a handshake, because its name is fixed and its IP address may be reused.
 * A bootstrap waits until the peer port has been open for 1.5 seconds, because peers reconnect about once a second. A
   cluster that is stopped or unreachable until the bootstrap leaves no evidence.
+* The effective cluster ID is `<cluster_id>+<nonce>`. The bootstrap generates the nonce, and every handshake checks the
+  effective ID.
 """
 
 import asyncio

@@ -5,7 +5,7 @@ Invariants (safety rules 6, segment deletion, and 48, log tail):
   snapshot, from the applied index and from every hold. The exception is a snapshot whose log somebody has deleted.
 * Reads run in a thread other than the WAL thread, so they delay neither the event loop nor an append.
 
-Details of safety rule 48 (log tail):
+Details of safety rules 6 (segment deletion) and 48 (log tail):
 
 * The core delivers at most 8 MiB ahead of the applied index, so memory stays bounded during a replay or a stall.
 * For a missing or damaged frame, a peer gets a snapshot. A member that needs a damaged frame itself becomes `Corrupt`.
@@ -14,6 +14,8 @@ Details of safety rule 48 (log tail):
   even if a write is already waiting.
 * The log between the newest snapshot and the checkpoint is checked in the background. Damage there makes the snapshot
   useless, so the member takes a new one.
+* A member keeps up to 16 MiB of its log in memory, or up to 64 MiB while entries wait to be applied.
+* At most 64 MiB of entries wait to become durable, or the backlog of a slow disk would grow in memory.
 """
 
 import asyncio

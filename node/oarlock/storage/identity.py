@@ -10,6 +10,13 @@ Invariants:
   before the restore has finished, it would bootstrap an empty cluster.
 * Until the first log entries of a cluster with authentication are durable, the member writes SECURING_FORMAT. An older
   release would finish that bootstrap without enabling authentication (safety rule 36, replicated permissions).
+
+Details of safety rule 15 (IDs are never reused):
+
+* A node ID has a random suffix, which is generated with the data directory.
+* A reset moves the data into a quarantine directory, together with the reason. That directory is deleted automatically
+  only if its ID was removed, a leader reported that all state hashes matched, and no leader ever reported a difference
+  (see quarantine.py).
 """
 
 import re

@@ -13,12 +13,13 @@ Invariants:
 Except for the methods that only report sizes and status, all methods may block and must be called from a single thread.
 Any thread may read entries through `Wal.index`, and call `find_loss`.
 
-Details of safety rules 2 (torn tail or corruption) and 5 (disk failures and full disks):
+Details of safety rules 2 (torn tail or corruption), 4 (rewrite after recovery) and 5 (disk failures and full disks):
 
 * Before the first append, recovery cuts off the tail and syncs the file. New frames go to a new, zero-filled segment,
   so leftover bytes are never read as frames.
 * The next segment is zero-filled and synced in advance, so appends need no new space. If it does not fit, the member
   creates a shorter segment, so that deletes can still be logged.
+* Syncing the old file cannot replace the rewrite, because a failed `fsync` marks the unwritten pages as clean.
 """
 
 import contextlib

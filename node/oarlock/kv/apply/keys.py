@@ -8,6 +8,8 @@ Details of safety rule 55 (undo):
   tombstone, because the key may have been created and deleted again.
 * Members sweep at different times, so `Revert` fails if it would need compacted history.
 * `Revert` never attaches a lease, and treats a leased key as a conflict.
+* The client sends the old values, because a small entry that copied them from the history could exceed the reserved
+  disk space.
 """
 
 from oarlock.kv.apply.store import RevisionWriter, Work, WritableStore

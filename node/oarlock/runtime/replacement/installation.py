@@ -12,6 +12,8 @@ Details of safety rule 18 (snapshot installation):
   an entry, the member durably deletes its older snapshots and then the snapshot's name, even across a restart.
 * The old state stays open until its last reader has finished. A watch continues in the new state, or gets 410
   (`compacted`) if that state lacks its history.
+* A member verifies a received snapshot, syncs it, renames it and syncs the directory. It then appends and syncs the
+  marker. Only then does it copy the snapshot to a new state file, checkpoint that file and switch to it.
 """
 
 from collections.abc import Callable

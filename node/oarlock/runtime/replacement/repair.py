@@ -19,6 +19,7 @@ Details of safety rule 51 (damage never spreads):
   timeouts without a leader, it campaigns anyway, because it may have the only complete log.
 * Open watches end before every repair does, because they can have missed events, or be ahead of the new state. They end
   as compacted, because clients resume after any other error.
+* If no intact copy exists, the member keeps the damaged file.
 """
 
 import asyncio

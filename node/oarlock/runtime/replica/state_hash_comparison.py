@@ -14,6 +14,12 @@ their state hashes to the leader, and only the leader compares them.
   members group entries into jobs independently, so they usually record their hashes at different indices. However, a
   job always ends at a checkpoint, which is an index that is a multiple of CHECKPOINT_ENTRIES. Every member therefore
   records a hash at each checkpoint. In an idle cluster, every member also has a hash for the last log index.
+
+Details of safety rule 26 (state hash comparison):
+
+* Every state machine updates its hash with each change.
+* When a new class version is activated, each differing member takes the leader's state, and keeps its log and its votes
+  (see `runtime/custom/old_states.py`).
 """
 
 import math

@@ -9,4 +9,5 @@ Invariants, from safety rule 53 (fair sharing):
 * Resources are divided among callers first, and then among the connections of each caller.
 * Raft messages, keepalives and a member's own commands need no admission.
 * Admission rejects only writes that were never proposed, so the outcome of such a rejection is `not_applied`.
+* Admission reorders only concurrent writes.
 """

@@ -15,6 +15,7 @@ Details of safety rule 47 (snapshot policy):
   even a pinned temporary snapshot is deleted.
 * A member in log format 2 that should retain snapshots, but has none, takes one as soon as that leaves space for the
   log. Until then, it reports a failed snapshot.
+* A member that retains no snapshots takes a temporary snapshot when a peer or a client needs one.
 """
 
 from oarlock.base.event_logging import log

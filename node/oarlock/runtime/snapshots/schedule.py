@@ -20,6 +20,8 @@ Details of safety rules 19 (snapshot retention) and 20 (snapshot scheduling):
 * A member that is low on space first finishes its sweep. It takes a snapshot early if that frees at least a segment and
   a quarter of the snapshot's size. It never starts a snapshot that would not fit, because the attempt would use up the
   space for the log.
+* By default, a retained snapshot is due when the log since the last one exceeds both 64 MiB and a quarter of that
+  snapshot. It is also due after a configured number of entries.
 """
 
 from collections.abc import Callable

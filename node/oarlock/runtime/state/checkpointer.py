@@ -6,6 +6,14 @@ Invariants:
 * A state file is never deleted while a copy of the record may name it.
 * The record is cleared only if a retained snapshot and the log can rebuild the state.
 
+A pin is a read transaction that protects the pages of a checkpoint. A checkpoint has these steps:
+
+1. Open a second pin on the last committed transaction, and copy its meta page.
+2. Sync the state file in a thread, while applying continues. If the sync fails, exit without a record.
+3. Wait until the member's own log is durable up to the checkpoint's index.
+4. Write and sync both copies of the checkpoint record, one after the other.
+5. Only then close the old pin, and release the log.
+
 Details of safety rule 46 (checkpoints):
 
 * A failed write of the record may have reached the disk, so both pins and both files are kept after it.

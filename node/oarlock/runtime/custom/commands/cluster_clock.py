@@ -13,6 +13,9 @@ Timers would then fire too early, and idempotency records would expire too early
 Details of safety rule 28 (cluster time):
 
 * Estimates are lost if all members stop, so an idle leader appends a no-op every ten minutes while a timer is pending.
+* An entry's cluster time is in milliseconds. It is the previous entry's time, plus the time that has elapsed on the
+  leader's monotonic clock. A period without a leader does not count.
+* If a command needs the wall time, the leader writes that time into the entry separately.
 """
 
 from typing import NamedTuple
