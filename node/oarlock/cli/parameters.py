@@ -23,6 +23,7 @@ from oarlock.base.times import duration_seconds, format_duration
 DURATION = "DURATION"
 
 _BOUND = re.compile(r"[0-9.]+(?=<=x)|(?<=x[<>]=)[0-9.]+")
+_INTEGER = re.compile(r"-?[0-9]{1,20}")
 _MAY_BE_INFINITE = ("timeout", "wait")
 # For these parameters, a smaller number needs a unit. A user who types `--keep 30` probably means days, and would lose
 # all but the last 30 seconds.
@@ -48,11 +49,15 @@ class _Parameter:
         """Converts a value. Typer does that with pydantic, whose import is too slow for the commonest values."""
         if not self.expose_value and self.callback is None:  # See `leading_option`. The command converts the value.
             return value
+        if ctx.resilient_parsing:  # A completion needs no values.
+            return value
         kind = self.type_descriptor.annotation
         if value is not None and is_duration(self):
             value = _duration(self, str(value))
         elif isinstance(kind, type) and issubclass(kind, Enum) and value in list(kind):
             value = kind(value)
+        elif kind is int and _is_plain_integer(self, str(value)):
+            value = int(value)
         elif self.value_is_missing(value):
             if self.required or ((self.multiple or self.nargs == -1) and self.default != []):
                 return super().process_value(ctx, value)  # type: ignore[misc]
@@ -105,6 +110,13 @@ def given_connection_options(ctx: Any) -> dict[str, Any]:
 def is_duration(parameter: Any) -> bool:
     kind = parameter.type_descriptor.annotation
     return kind is float or (kind is int and parameter.name.endswith(("seconds", "_ms")))
+
+
+def _is_plain_integer(parameter: Any, text: str) -> bool:
+    """Returns True for digits within the parameter's range. Typer converts or rejects any other text."""
+    lowest = -math.inf if parameter.min is None else parameter.min
+    highest = math.inf if parameter.max is None else parameter.max
+    return bool(_INTEGER.fullmatch(text)) and lowest <= int(text) <= highest
 
 
 def _unit(parameter: Any) -> tuple[str, float]:

@@ -39,4 +39,4 @@ def test_completion_imports_no_other_command(shell, line, expected):
     done = subprocess.run([sys.executable, "-c", PROGRAM], env=os.environ | env, capture_output=True, text=True)
     assert expected in done.stdout
     assert "oarlock.cli.app" in done.stderr.split()
-    assert "oarlock.cli.serve.command" not in done.stderr.split()
+    assert {"oarlock.cli.serve.command", "pydantic"} & set(done.stderr.split()) == set()

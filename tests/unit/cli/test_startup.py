@@ -56,7 +56,7 @@ def test_sigterm_during_the_start_of_a_member_is_never_lost() -> None:
     assert (result.returncode, result.stderr) == (143, b"")
 
 
-@pytest.mark.parametrize("line", ["get k --json", "put k v --ttl 1m"])
+@pytest.mark.parametrize("line", ["get k --json", "put k v --ttl 1m", "increment k --by -2", "list --limit 5"])
 def test_a_simple_command_imports_no_large_library_that_it_does_not_use(line: str) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
