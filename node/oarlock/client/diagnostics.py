@@ -201,4 +201,9 @@ def call_error(response: httpx.Response, *, write: bool, url: str = "") -> CallE
         return CallError(text, problem=problem)
     if problem.get("outcome") == "not_applied":
         return CallError(f"{text}. {NOT_APPLIED_SENTENCE}", problem=problem)
-    return CallError(f"{text}. {UNKNOWN_SENTENCE}", unknown=True, problem=problem)
+    return CallError(with_unknown_outcome(text), unknown=True, problem=problem)
+
+
+def with_unknown_outcome(text: str) -> str:
+    """Adds that the write may have been applied, unless the member's message already states that."""
+    return text if "may have been applied" in text else f"{text}. {UNKNOWN_SENTENCE}"

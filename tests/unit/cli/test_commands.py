@@ -199,6 +199,25 @@ def test_value_that_begins_with_a_dash_needs_the_separator(value: str, sent: lis
     assert sent == [("PUT", "/v1/kv/a", value.encode())]
 
 
+@pytest.mark.parametrize(("timeouts", "expected_code"), [(2, 0), (100, UNKNOWN)])
+def test_a_long_prefix_deletion_is_awaited_with_one_idempotency_key(monkeypatch, timeouts, expected_code) -> None:
+    keys = []
+
+    def respond(request: httpx.Request) -> httpx.Response:
+        keys.append(request.headers["idempotency-key"])
+        headers = {"oarlock-member": "m1-0123456789abcdef"}
+        if len(keys) > timeouts:
+            return httpx.Response(200, headers=headers, json={"deleted": 1_000_000, "revision": 7})
+        problem = {"code": "timeout", "detail": "the write may have been applied", "outcome": "unknown"}
+        return httpx.Response(504, headers=headers, json=problem)
+
+    monkeypatch.setattr("oarlock.client.pools.Pools.borrow", lambda _: httpx.MockTransport(respond))
+    monkeypatch.setattr("oarlock.cli.command_client.PAUSE_SECONDS", 0)
+    code, output = run("delete", "a/", "--prefix", "--yes", "-e", "http://member:2379")
+    assert (code, len(set(keys))) == (expected_code, 1)
+    assert output.count("may have been applied" if code else "Deleted 1,000,000 keys") == 1
+
+
 def test_a_dash_as_the_value_reads_stdin(sent: list[tuple[str, str, bytes]]) -> None:
     result = CliRunner().invoke(build_app(), ["put", "a", "-", "--create"], input="piped")
     assert (result.exit_code, sent) == (0, [("PUT", "/v1/kv/a", b"piped")])

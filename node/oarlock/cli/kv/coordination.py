@@ -30,7 +30,7 @@ from oarlock.cli.output import (
 )
 from oarlock.cli.safe_text import json_field, number, text_field
 from oarlock.client import Change, Conflict, Error
-from oarlock.client.diagnostics import NOT_APPLIED_SENTENCE, UNKNOWN_SENTENCE
+from oarlock.client.diagnostics import NOT_APPLIED_SENTENCE, with_unknown_outcome
 from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
 
 lease = typer.Typer(help="Manage leases. When a lease expires, its keys are deleted.", no_args_is_help=True)
@@ -52,9 +52,9 @@ def open_client(endpoints: list[str], token: str | None, *, write: bool = True) 
             yield client
     except Error as e:
         problem = {"code": e.code, "status": e.status, "retryable": e.retryable}
-        unknown = write and e.outcome == "unknown"
-        end = f" {UNKNOWN_SENTENCE}" if unknown else ""
-        raise CommandError(f"{e} ({e.code}).{end}", UNKNOWN if unknown else FAILED, problem=problem) from None
+        if write and e.outcome == "unknown":
+            raise CommandError(with_unknown_outcome(f"{e} ({e.code})"), UNKNOWN, problem=problem) from None
+        raise CommandError(f"{e} ({e.code}).", FAILED, problem=problem) from None
 
 
 def watch(

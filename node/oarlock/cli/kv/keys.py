@@ -296,7 +296,8 @@ def _delete_prefix(
     client: CommandClient, prefix: str, idempotency_key: str | None, output: Output, *, dry_run: bool, yes: bool
 ) -> None:
     path = "/v1/kv" + query_of({"prefix": key_text(prefix, "the prefix")})
-    headers = _idempotency(idempotency_key, client)
+    # A large deletion can outlast the member's request timeout. A retry with the same key then waits for its result.
+    headers = _idempotency(str(uuid.uuid4()) if idempotency_key is None else idempotency_key, client)
     if dry_run:
         _print_items(client, f"{path}&keys_only=true", None, output, keys_only=True)
         return
