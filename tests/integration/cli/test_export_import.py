@@ -60,10 +60,10 @@ def test_keys_values_and_ttls_are_copied_and_leased_keys_are_counted(source, tar
         source.store.put("all/leased", "l", lease=lease.id)
         summary = json.loads(source.shell.output("export", "all/", file, "--json"))
     assert (summary["exported"], summary["leased"], stat.S_IMODE(file.stat().st_mode)) == (2505, 2, 0o600)
-    assert b"Imported 2,505 keys. Skipped 2 that were not exported." in target.shell.output("import", file)
+    assert b"Imported 2,505 keys. Skipped 2 not exported." in target.shell.output("import", file)
     assert target.values("all") == values | {"all/session": b"s"}
     assert target.remaining_seconds("all/session") == pytest.approx(source.remaining_seconds("all/session"), abs=5)
-    assert b"2,505 that already have the same value" in target.shell.output("import", "-", stdin=file.read_bytes())
+    assert b"2,505 with the same value" in target.shell.output("import", "-", stdin=file.read_bytes())
     assert b"already exists" in source.shell.run("export", "all/", file).stderr
 
 
@@ -72,7 +72,7 @@ def test_a_different_value_is_replaced_only_on_request(target):
     data = export_of({"key": "kept/a", "value": "theirs"}, {"key": "kept/b", "value": "new"})
     first, second = (target.shell.run("import", "-", stdin=data) for _ in range(2))
     assert (first.returncode, second.returncode) == (UNKNOWN, FAILED)
-    assert b"such as kept/a; to replace them, add --overwrite" in first.stderr
+    assert b"including kept/a; to replace them, add --overwrite" in first.stderr
     assert target.values("kept/") == {"kept/a": b"mine", "kept/b": b"new"}
     target.shell.output("import", "-", "--overwrite", stdin=data)
     assert target.store.get("kept/a").value == b"theirs"
@@ -84,8 +84,8 @@ def test_a_repeated_import_writes_only_the_missing_keys(target):
     del existing["repeated/1200"]
     target.store.put_many(existing)
     result = target.shell.run("import", "-", stdin=export_of(*({"key": key, "value": "v"} for key in values)))
-    assert b"such as repeated/1500" in result.stderr
-    assert b"Imported 2,400 keys. Skipped 2,099 that already have the same value, 1 that have" in result.stderr
+    assert b"including repeated/1500" in result.stderr
+    assert b"Imported 2,400 keys. Skipped 2,099 with the same value, 1 with a different" in result.stderr
     assert target.values("repeated/") == values | existing
 
 
@@ -113,7 +113,7 @@ def test_an_export_resumes_at_its_revision(source, tmp_path, end):
     assert file.read_bytes() == complete
 
 
-def test_a_key_that_is_written_again_during_an_export_keeps_a_ttl(source, tmp_path):
+def test_a_key_that_is_written_again_during_an_export_gets_its_new_ttl(source, tmp_path):
     file = tmp_path / "keys.jsonl"
     source.store.put_many(dict.fromkeys(("late/deleted", "late/permanent", "late/renewed"), "old"), ttl=100)
     file.write_bytes(source.shell.output("export", "late/").partition(b"\n")[0])
@@ -124,24 +124,37 @@ def test_a_key_that_is_written_again_during_an_export_keeps_a_ttl(source, tmp_pa
     _, deleted, permanent, renewed, _ = map(json.loads, file.read_text().splitlines())
     assert (deleted["skipped"], permanent, renewed["value"]) == (
         "expired",
-        {"key": "late/permanent", "skipped": "lease"},
+        {"key": "late/permanent", "value": "old"},
         "old",
     )
     assert datetime.fromisoformat(renewed["expires_at"]) > datetime.now(UTC) + timedelta(seconds=900)
 
 
-def test_an_import_resumes_after_the_last_complete_batch(target, tmp_path):
-    entries = [{"key": f"again/{number:04}", "value": ""} for number in range(1500)]
-    entries[1200]["expires_at"] = "2999-01-01T00:00:00Z"  # The member rejects this TTL.
-    file, shell = tmp_path / "keys.jsonl", target.shell.having(TMPDIR=str(tmp_path))
-    file.write_bytes(export_of(*entries))
-    failed = shell.run("import", file)
+def test_a_key_that_expires_on_only_one_side_differs(target):
+    target.store.put("sides/expires", "v", ttl=100)
+    target.store.put("sides/stays", "v")
+    soon = (datetime.now(UTC) + timedelta(seconds=100)).isoformat()
+    data = export_of({"key": "sides/expires", "value": "v"}, {"key": "sides/stays", "value": "v", "expires_at": soon})
+    assert b"2 keys, including sides/expires, sides/stays;" in target.shell.run("import", "-", stdin=data).stderr
+    target.shell.output("import", "-", "--overwrite", "--resume", stdin=data)
+    assert [bool(item.lease) for item in target.store.list("sides/")] == [False, True]
+
+
+@pytest.mark.parametrize("options", [(), ("--overwrite",)])
+def test_a_resumed_import_writes_exactly_the_keys_that_the_cluster_lacks(target, tmp_path, options):
+    target.store.delete_prefix("again/")
+    entries = [{"key": f"again/{number:04}", "value": ""} for number in range(2500)]
+    rejected = entries[1200] | {"expires_at": "2999-01-01T00:00:00Z"}
+    (file := tmp_path / "keys.jsonl").write_bytes(export_of(*entries[:1200], rejected, *entries[1201:]))
+    failed = target.shell.run("import", file, *options)
     assert failed.returncode == UNKNOWN
     assert b"again/1200 cannot be written" in failed.stderr
-    assert b"Imported 1,499 keys. The import is complete up to line 1,001" in failed.stderr
+    assert b"Imported 1,999 keys. The import is complete up to line 1,001" in failed.stderr
     target.store.delete_many(["again/0000", "again/1499"])
-    assert b"continues after line 1,001" in shell.run("import", file, "--resume").stderr
-    assert [item is None for item in target.store.get_many(["again/0000", "again/1499"])] == [True, False]
+    file.write_bytes(export_of(*entries))
+    output = target.shell.output("import", file, "--resume", *options)
+    assert output == b"Imported 503 keys. Skipped 1,997 with the same value.\n"
+    assert len(target.values("again/")) == 2500
 
 
 GOOD = export_of({"key": "saved/a", "value": "1"}, {"key": "saved/b", "value": "2"})
@@ -180,6 +193,7 @@ def test_a_file_as_people_save_it_gives_the_same_keys(target, data):
         (GOOD.replace(b'"2"', b'"\xff"'), "line 3 of FILE is invalid"),
         (GOOD.replace(b'"count": 2', b'"count": 3'), "line 4 of FILE is invalid: it counts 3 keys"),
         (GOOD.replace(b'"count": 2', b'"count": 2,'), "line 4 of FILE is invalid: JSON is malformed: trailing comma"),
+        (GOOD.replace(b"saved/b", b"k" * 1537), "line 3 of FILE is invalid: its key is longer than 1,536 bytes"),
         (GOOD + GOOD, "line 5 of FILE is invalid: it follows the end"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",

@@ -1,5 +1,6 @@
 """Serves `GET /v1/kv`, which lists keys either as JSON pages at a fixed revision or as a stream of JSON lines."""
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from time import perf_counter
@@ -34,9 +35,9 @@ _STREAMED: Final = ((b"content-type", NDJSON), NO_STORE, UNBUFFERED)
 
 class ListedKey(KeyResponse, kw_only=True):
     """A key in a list. With `remaining_ttl`, a key with a lease has `remaining_seconds` if it now has its own TTL. That
-    time is 0 if the key no longer exists."""
+    time is 0 if the key no longer exists, and null if it no longer has a lease."""
 
-    remaining_seconds: float | UnsetType = UNSET
+    remaining_seconds: float | UnsetType | None = UNSET
 
 
 class ListResponse(Struct):
@@ -105,7 +106,7 @@ class ListRoutes:
         if with_ttls:
             leased = {item.key: body for item, body in zip(page.items, items, strict=True) if item.lease}
             for key, remaining_ms in (await remaining_ttls_ms(app.consensus, headers.context, list(leased))).items():
-                leased[key].remaining_seconds = remaining_ms / 1000
+                leased[key].remaining_seconds = remaining_ms / 1000 if math.isfinite(remaining_ms) else None
         return await _respond_json(send, common, ListResponse(items, page.revision, page.more, link), reader.usage)
 
 

@@ -20,7 +20,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from oarlock.cli.output import CommandError
-from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
+from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES, KEY_BYTES
 
 MAX_LINE_BYTES: Final = 7 * CEILING_REQUEST_BYTES  # JSON needs up to six bytes for each byte of a value.
 
@@ -95,12 +95,15 @@ class ExportReader:
                 break
             if not (entry.key or entry.key_b64) or (entry.key is not None and entry.key_b64 is not None):
                 raise self._malformed("it needs either `key` or `key_b64`, which must not be empty")
+            if len(entry.key_bytes) > KEY_BYTES:
+                raise self._malformed(f"its key is longer than {KEY_BYTES:,} bytes")
             if (entry.value is None) + (entry.value_b64 is None) + (entry.skipped is None) != 2:
                 raise self._malformed("it needs exactly one of `value`, `value_b64` and `skipped`")
             yield entry
             count, intact_bytes = count + 1, self.offset
         truncated = Truncated(
-            f"{self._name} is truncated at line {self.line}: the last line, which counts the keys, is missing",
+            f"{self._name} is truncated at line {self.line}: the last line, which counts the keys, is missing; if the"
+            " export was interrupted, complete it with `oarlock export --resume`",
             reason="invalid_file",
         )
         truncated.intact_bytes = intact_bytes

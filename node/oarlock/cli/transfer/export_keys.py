@@ -12,6 +12,7 @@ from urllib.parse import unquote, urlencode
 
 import msgspec
 import typer
+from msgspec import UNSET, UnsetType
 
 from oarlock.base import system
 from oarlock.cli.command_client import CommandClient
@@ -20,7 +21,7 @@ from oarlock.cli.kv.keys import key_bytes
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note, print_result, stdout_is_terminal
 from oarlock.cli.progress import counted
-from oarlock.cli.safe_text import json_text
+from oarlock.cli.safe_text import json_text, plural
 from oarlock.cli.transfer.export_file import Entry, ExportReader, Header, Trailer, Truncated, header_of
 from oarlock.client.diagnostics import call_error
 from oarlock.errors import CallError
@@ -36,7 +37,7 @@ class _Item(msgspec.Struct, gc=False):
     value: str | None = None
     value_b64: bytes | None = None
     lease: str = ""
-    remaining_seconds: float | None = None
+    remaining_seconds: float | UnsetType | None = UNSET
 
 
 class _Page(msgspec.Struct):
@@ -92,10 +93,9 @@ def export_keys(
     assert progress.header is not None
     revision, exported = progress.header.revision, progress.counts[None]
     leased, expired = progress.counts["lease"], progress.counts["expired"]
-    summary = (
-        f"Exported {exported:,} keys at revision {revision}. Skipped {leased:,} keys of locks and other leases, and"
-        f" {expired:,} that have expired."
-    )
+    skipped = ((leased, "of locks and other leases"), (expired, "whose TTL or lease had ended"))
+    details = ", and ".join(f"{plural(count, 'key')} {reason}" for count, reason in skipped if count)
+    summary = f"Exported {plural(exported, 'key')} at revision {revision}." + (details and f" Skipped {details}.")
     if file is None:
         print_note(summary)
     else:
@@ -117,6 +117,9 @@ def _export_to_file(client: CommandClient, prefix: bytes, progress: _Progress, f
             _write(chain([first], lines), stream.write)
         except CallError as error:
             error.args = (f"{error}. {file} is incomplete; to continue, add --resume",)
+            raise
+        except KeyboardInterrupt:
+            print_note(f"Interrupted. {file} is incomplete; to continue, add --resume.")
             raise
         stream.flush()
         system.sync(stream.fileno())
@@ -186,11 +189,13 @@ def _read_page(client: CommandClient, prefix: bytes, progress: _Progress) -> tup
 
 
 def _entry(item: _Item, now: datetime) -> Entry:
-    if item.remaining_seconds == 0:
+    """The value is that of the export's revision, but the key's lease is the current one."""
+    seconds = item.remaining_seconds
+    if seconds == 0:
         return Entry(item.key, item.key_b64, skipped="expired")
-    if item.remaining_seconds is None and item.lease:
+    if seconds is UNSET and item.lease:
         return Entry(item.key, item.key_b64, skipped="lease")
-    expires_at = None if item.remaining_seconds is None else now + timedelta(seconds=item.remaining_seconds)
+    expires_at = None if seconds is None or seconds is UNSET else now + timedelta(seconds=seconds)
     return Entry(item.key, item.key_b64, item.value, item.value_b64, expires_at)
 
 

@@ -1,11 +1,11 @@
 """Implements `oarlock import`, which writes the keys of an export in batches.
 
-Without `--overwrite`, each write only creates its key, so repeating a part of an import changes nothing.
+An import saves no progress, because the cluster may change before it is resumed. It finds out what is left to do by
+reading the keys. Without `--overwrite`, each write only creates its key, so repeating a part changes nothing.
 """
 
-import hashlib
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Any, BinaryIO
@@ -17,17 +17,18 @@ from oarlock.cli.command_client import CommandClient
 from oarlock.cli.connections import connect
 from oarlock.cli.inputs import stdin
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
-from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, print_change, print_note
-from oarlock.cli.private_directory import private_directory
+from oarlock.cli.output import FAILED, UNKNOWN, CommandError, Output, print_change, print_note
 from oarlock.cli.progress import counted
-from oarlock.cli.safe_text import text_field
+from oarlock.cli.safe_text import plural, text_field
 from oarlock.cli.transfer.export_file import Entry, ExportReader
+from oarlock.client import Item
 from oarlock.errors import CallError, Conflict, Error
 
 BATCH_KEYS = 1000
 BATCH_BYTES = 256 << 10  # A longer line is written alone, because JSON could make its request too large.
 COMPARED_KEYS = 100  # The existing values are held in memory.
 MIN_TTL_SECONDS = 1.0
+NAMED_KEYS = 10  # The error names this many of the keys that differ.
 
 
 class Totals(msgspec.Struct):
@@ -39,17 +40,17 @@ class Totals(msgspec.Struct):
     different: int = 0
     expired: int = 0
     not_exported: int = 0
-    first_different: str = ""
+    first_different: list[str] = msgspec.field(default_factory=list)
 
     def __str__(self) -> str:
         skipped = (
-            (self.identical, "already have the same value"),
-            (self.different, "have a different value"),
-            (self.expired, "have expired"),
-            (self.not_exported, "were not exported"),
+            (self.identical, "with the same value"),
+            (self.different, "with a different value or TTL"),
+            (self.expired, "expired"),
+            (self.not_exported, "not exported"),
         )
-        details = ", ".join(f"{count:,} that {reason}" for count, reason in skipped if count)
-        return f"Imported {self.imported:,} keys." + (details and f" Skipped {details}.")
+        details = ", ".join(f"{count:,} {reason}" for count, reason in skipped if count)
+        return f"Imported {plural(self.imported, 'key')}." + (details and f" Skipped {details}.")
 
 
 def import_keys(
@@ -57,14 +58,17 @@ def import_keys(
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
     overwrite: Annotated[bool, typer.Option("--overwrite", help="Replace the values of existing keys.")] = False,
-    resume: Annotated[bool, typer.Option("--resume", help="Continue an interrupted import of FILE.")] = False,
+    resume: Annotated[
+        bool, typer.Option("--resume", help="Continue an interrupted import, by skipping the keys that it has written.")
+    ] = False,
     output: OutputOption = Output.TEXT,
 ) -> None:
     """Write the keys from `oarlock export` into the cluster.
 
-    A key with a TTL gets the time that is left, and expired keys are skipped. An existing key with a different value
-    stays as it is, and makes the command fail after it has imported the other keys. An import is not atomic, but FILE
-    is checked before anything is written. If the command fails after it has written keys, its exit status is 3.
+    A key with a TTL gets the time that is left, and expired keys are skipped. An existing key stays as it is. If it has
+    a different value, or only one side has a TTL, the command fails after it has imported the other keys. An import is
+    not atomic, but FILE is checked before anything is written. If the command fails after it has written keys, its exit
+    status is 3.
 
     Examples:
 
@@ -80,14 +84,9 @@ def import_keys(
             stream = stdin("the export") if name != str(file) else stack.enter_context(file.open("rb"))
         except OSError as error:
             raise CommandError(f"{file} cannot be read: {error.strerror}", reason="file_error") from None
-        is_file = name == str(file) and file.is_file()
-        if resume and not is_file:
-            raise CommandError("--resume needs a regular file; for a pipe, run the same import again", USAGE)
-        if is_file:
+        if name == str(file) and file.is_file():
             _check(stream, name)
-        client = connect(endpoint, client_token)
-        saved = _progress_file(client, file, overwrite=overwrite) if is_file else None
-        run = _Import(client, _load(saved) if resume and saved else Totals(), saved, overwrite=overwrite)
+        run = _Import(connect(endpoint, client_token), overwrite=overwrite, resume=resume)
         try:
             run.import_all(ExportReader(stream, name))
         except (CallError, Error) as error:
@@ -98,8 +97,8 @@ def import_keys(
     totals = run.totals
     if totals.different:
         message = (
-            f"the cluster has a different value for {totals.different:,} of the keys, such as {totals.first_different};"
-            f" to replace them, add --overwrite. {totals}"
+            f"the cluster has a different value or TTL for {plural(totals.different, 'key')}, including"
+            f" {', '.join(totals.first_different)}; to replace them, add --overwrite. {totals}"
         )
         raise CommandError(message, UNKNOWN if totals.imported else FAILED, reason="precondition_failed")
     counts = {name: getattr(totals, name) for name in ("imported", "identical", "expired", "not_exported")}
@@ -115,43 +114,17 @@ def _check(stream: BinaryIO, name: str) -> None:
     stream.seek(0)
 
 
-def _progress_file(client: CommandClient, file: Path, *, overwrite: bool) -> Path | None:
-    """Returns where to save the progress of this file in this cluster, or None if it cannot be saved."""
-    status, cluster = file.stat(), client.read("/v1/permissions").headers.get("oarlock-cluster")
-    identity = ascii((str(file.resolve()), status.st_size, status.st_mtime_ns, cluster, overwrite))
-    try:
-        return private_directory("import") / hashlib.sha256(identity.encode()).hexdigest()[:32]
-    except CommandError as error:
-        print_note(f"warning: --resume will start from the beginning, because {error}")
-        return None
-
-
-def _load(saved: Path) -> Totals:
-    try:
-        totals = msgspec.json.decode(saved.read_bytes(), type=Totals)
-    except OSError, msgspec.DecodeError:
-        print_note("No progress was saved for this file and cluster, so the import starts from the beginning.")
-        return Totals()
-    print_note(f"The import continues after line {totals.line:,}.")
-    return totals
-
-
 class _Import:
-    def __init__(self, client: CommandClient, totals: Totals, saved: Path | None, *, overwrite: bool) -> None:
-        self.totals, self._client, self._saved = totals, client, saved
+    def __init__(self, client: CommandClient, *, overwrite: bool, resume: bool) -> None:
+        self.totals, self._client, self._overwrite = Totals(), client, overwrite
         self._condition = {} if overwrite else {"if_revision": 0}
-        self._reads_first = False  # Where keys exist, as in a repeated import, a read is cheaper than a failed write.
+        self._reads_first = resume  # Where keys exist, as in a repeated import, a read is cheaper than a write.
 
     def import_all(self, reader: ExportReader) -> None:
         """Raises CallError and Error."""
-        for batch, last_line in _batches(reader, self.totals.line):
+        for batch, last_line in _batches(reader):
             self._import(batch)
             self.totals.line = last_line
-            if self._saved is not None:
-                with suppress(OSError):  # Without the file, a resumed import only takes longer.
-                    self._saved.write_bytes(msgspec.json.encode(self.totals))
-        if self._saved is not None:
-            self._saved.unlink(missing_ok=True)
 
     def failure(self, error: CallError | Error) -> CommandError:
         totals = self.totals
@@ -162,10 +135,9 @@ class _Import:
         return CommandError(f"{str(error).rstrip('.')}. {self.progress()}", UNKNOWN, reason=reason)
 
     def progress(self) -> str:
-        advice = "add --resume" if self._saved else "run the import again"
         return (
-            f"{self.totals} The import is complete up to line {self.totals.line:,}, and may include the next"
-            f" {BATCH_KEYS:,} keys; to continue, {advice}."
+            f"{self.totals} The import is complete up to line {self.totals.line:,}, and up to {BATCH_KEYS:,} later keys"
+            " may also have been written. To continue once the cause is fixed, add --resume."
         )
 
     def _import(self, batch: Sequence[Entry]) -> None:
@@ -181,8 +153,8 @@ class _Import:
                 totals.expired += 1
         count = len(writes)
         if self._reads_first:
-            missing = {entry.key_bytes for entry in self._compare([entry for entry, _ in writes])}
-            writes = [(entry, ttl) for entry, ttl in writes if entry.key_bytes in missing]
+            needed = {entry.key_bytes for entry in self._compare([entry for entry, _ in writes])}
+            writes = [(entry, ttl) for entry, ttl in writes if entry.key_bytes in needed]
         existing = self._put_alone(*writes[0]) if len(writes) == 1 else self._put_together(writes) if writes else []
         for deleted in self._compare(existing):
             self._count_different(deleted)
@@ -214,36 +186,40 @@ class _Import:
         return [entry for entry, _ in errors]
 
     def _compare(self, entries: Sequence[Entry]) -> list[Entry]:
-        """Counts the entries whose keys exist, and returns the others."""
-        missing = []
+        """Returns the entries that must be written, and counts the others."""
+        needed = []
         for start in range(0, len(entries), COMPARED_KEYS):
             part = entries[start : start + COMPARED_KEYS]
             for entry, item in zip(part, self._client.get_many(map(_key_text, part)), strict=True):
-                if item is None:
-                    missing.append(entry)
-                elif item.value == entry.value_bytes:
+                # An item does not show when it expires, so only a write can give it the entry's time.
+                if item is None or (self._overwrite and (item.lease or not _matches(item, entry))):
+                    needed.append(entry)
+                elif _matches(item, entry):
                     self.totals.identical += 1
                 else:
                     self._count_different(entry)
-        return missing
+        return needed
 
     def _count_different(self, entry: Entry) -> None:
         self.totals.different += 1
-        self.totals.first_different = self.totals.first_different or text_field(entry.key_bytes)
+        if self.totals.different <= NAMED_KEYS:
+            self.totals.first_different.append(text_field(entry.key_bytes))
 
 
-def _batches(reader: ExportReader, after_line: int) -> Iterator[tuple[list[Entry], int]]:
-    """Yields the entries that follow a line, each batch with the number of its last line."""
+def _matches(item: Item, entry: Entry) -> bool:
+    return item.value == entry.value_bytes and bool(item.lease) == (entry.expires_at is not None)
+
+
+def _batches(reader: ExportReader) -> Iterator[tuple[list[Entry], int]]:
+    """Yields each batch with the number of its last line."""
     batch: list[Entry] = []
     start = end = reader.offset
     last_line = 0
     for entry in counted("processed keys", reader.entries()):
         if batch and (len(batch) == BATCH_KEYS or reader.offset - start > BATCH_BYTES):
             yield batch, last_line
-            batch = []
-        if reader.line > after_line:
-            start = start if batch else end
-            batch.append(entry)
+            batch, start = [], end
+        batch.append(entry)
         last_line, end = reader.line, reader.offset
     yield batch, last_line
 
