@@ -109,7 +109,8 @@ class AsyncClient:
         """Waits up to 3 seconds for locks and leases that are being released, and then closes the connections.
 
         A lease or a lock that is still held is no longer renewed, so it expires. Any queued or further call raises
-        `RuntimeError`.
+        `RuntimeError`. A write that is still running raises `Error` with the code `client_closed`, and has an unknown
+        outcome.
         """
         loop = asyncio.get_running_loop()
         self._pools.closed = True

@@ -14,7 +14,7 @@ from oarlock.base.http_clients import drop_tracebacks
 from oarlock.client.cancellation import Cancellation, on_cancel, raise_if_canceled
 from oarlock.client.http_requests import with_body
 from oarlock.client.pools import Pools
-from oarlock.client.retries import AttemptResult, AttemptStep, Steps
+from oarlock.client.retries import AttemptResult, AttemptStep, Steps, check_between_steps
 
 
 async def perform[T](
@@ -30,11 +30,11 @@ async def perform[T](
     """
     attempts = _Attempts(pools, background)
     reply: AttemptResult | None = None
-    call = None
+    call = attempt = None
     try:
         while True:
             if reply is None or not reply.ends_wait:
-                check()
+                check_between_steps(check, attempt)
             try:
                 step = steps.send(reply)
             except StopIteration as done:
@@ -44,7 +44,7 @@ async def perform[T](
                 attempts.abandon()
             call = step.call
             if isinstance(step, AttemptStep):
-                attempts.start(step)
+                attempts.start(attempt := step)
             reply = await attempts.next_result(step.seconds)
     finally:
         attempts.abandon()

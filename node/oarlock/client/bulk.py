@@ -9,6 +9,7 @@ from oarlock.client.batches import MAX_BYTES, Batch, BatchSupport, Outcome
 from oarlock.client.calls import Calls, FenceSource, conditions
 from oarlock.client.encoding import to_bytes
 from oarlock.client.operations import ALONE, Call
+from oarlock.client.pages import KeyInfo
 from oarlock.client.responses import Item, is_temporary
 from oarlock.client.retries import Steps
 from oarlock.client.txn_buffer import TxnBuffer
@@ -119,11 +120,15 @@ def _checked_keys(keys: Iterable[str]) -> list[str]:
         raise TypeError("keys must be a collection of keys, such as a list, and not a single key")
     names = list(keys)
     for name in names:
+        if isinstance(name, (Item, KeyInfo)):  # The advice of `to_bytes` would select a different key.
+            raise TypeError(f"a key must be str or bytes, not {type(name).__name__}; pass its attribute `key`")
         to_bytes(name)
     return names
 
 
 def _is_fatal(error: Error) -> bool:
+    if error.status == 413:  # The outcome is unknown if a proxy has rejected the value, but smaller values can pass.
+        return False
     return is_temporary(error) or isinstance(error, Lost) or error.outcome == "unknown" or error.status in (401, 404)
 
 
@@ -136,7 +141,7 @@ def _summary(failures: dict[str, Error], total: int) -> BulkError:
     key, first = next(iter(failures.items()))
     is_unchanged = len(failures) == total and all(error.outcome == "not_applied" for error in failures.values())
     error = BulkError(
-        f"{len(failures)} of {total} writes failed, as `failures` shows. The first is {key!r}: {first}",
+        f"{len(failures)} of {total} writes failed, as `failures` shows. The first is {key!r:.200}: {first}",
         code=first.code,
         outcome="not_applied" if is_unchanged else "unknown",
         retryable=all(error.retryable for error in failures.values()),

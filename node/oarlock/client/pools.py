@@ -24,6 +24,10 @@ inherited: list[object] = []
 """In a forked child, this list keeps the parent's connections from being garbage collected, which would close them."""
 
 
+class ClientClosed(RuntimeError):
+    """A call was made or continued after its client was closed."""
+
+
 class Pools[H]:
     """Keeps idle transports for reuse.
 
@@ -72,4 +76,4 @@ class Pools[H]:
 
     def check_open(self) -> None:
         if self.closed:
-            raise RuntimeError("the client has been closed; create a new one")
+            raise ClientClosed("the client has been closed; create a new one")

@@ -32,6 +32,7 @@ import httpx
 from oarlock.client.cluster_identity import CLUSTER_HEADER, clusters_in, only_in, status_in
 from oarlock.client.endpoints import Endpoints
 from oarlock.client.http_requests import build_request
+from oarlock.client.pools import ClientClosed
 from oarlock.client.responses import (
     error_of,
     is_from_member,
@@ -146,6 +147,21 @@ attempt that has finished, or with None if no attempt has.
 """
 
 
+def check_between_steps(check: Callable[[], None], attempt: AttemptStep | None) -> None:
+    """Calls `check`. If the client has been closed, a write that `attempt` may have applied gets an unknown outcome.
+
+    A lock request and a waiting command are exempt, because closing the client is a way to end their wait.
+    """
+    try:
+        check()
+    except ClientClosed:
+        write = None if attempt is None or attempt.is_waiting_command else attempt.write
+        if write is None or write.outlives_key or not write.may_be_applied:
+            raise
+        message = "the client was closed while the write was running, so the write may have been applied"
+        raise Error(message, code="client_closed", outcome="unknown") from None
+
+
 class CallerChanged(httpx.ConnectError):
     """An attempt was not sent, because the cluster would not recognize it as a retry."""
 
@@ -163,20 +179,20 @@ class WriteIdentity:
         self.may_have_hidden_attempt = False
         self.cluster = ""  # the cluster of the latest attempt, if it is known
         self.caller: str | bytes = ""  # the caller of the attempts that may be applied, if they have a credential
-        self._outlives_key = outlives_key
+        self.outlives_key = outlives_key
 
     def send_as(self, caller: str | bytes) -> None:
         """Records the caller of an attempt. Raises CallerChanged, because a key belongs to one caller.
 
         A lock request is exempt, because its earlier entry in the queue merely expires.
         """
-        if caller and self.caller not in ("", caller) and not self._outlives_key:
+        if caller and self.caller not in ("", caller) and not self.outlives_key:
             raise CallerChanged("the credentials have changed")
         self.caller = caller or self.caller
 
     def is_too_late(self, now: float) -> bool:
         """Returns True if the cluster may forget an applied attempt before a retry arrives."""
-        return self.may_be_applied and not self._outlives_key and now - self.unapplied_at > KEY_LIFETIME_SECONDS
+        return self.may_be_applied and not self.outlives_key and now - self.unapplied_at > KEY_LIFETIME_SECONDS
 
 
 class KeyClock:

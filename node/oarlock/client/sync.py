@@ -104,7 +104,8 @@ class Client:
         """Waits up to 3 seconds for locks and leases that are being released, and then closes the connections.
 
         A lease or a lock that is still held is no longer renewed, so it expires. Any further call raises
-        `RuntimeError`.
+        `RuntimeError`. A write that is still running raises `Error` with the code `client_closed`, and has an unknown
+        outcome.
         """
         finish_releases(lambda renewer: renewer.client is self and renewer.claim.ending)
         self._pools.closed = True

@@ -22,6 +22,7 @@ from oarlock.client.lanes import Flight, Lane
 from oarlock.client.operations import ALONE, Call
 from oarlock.client.retries import Steps
 from oarlock.client.turns import Turn, Turns
+from oarlock.errors import Error
 
 
 class _Alarm:
@@ -95,8 +96,11 @@ class ThreadLanes:
             if caller.is_sender and (flight := caller.flight) is not None:
                 if flight.batch is None:
                     return perform(lane.observe(flight, call.steps()))
-                while not caller.is_done:
-                    perform(lane.observe(flight, flight.batch.send()))
+                try:
+                    while not caller.is_done:
+                        perform(lane.observe(flight, flight.batch.send()))
+                except Error as error:  # The client was closed, so no other caller can learn the outcome either.
+                    flight.batch.fail(error)
         finally:
             self._leave(lane, caller)
         if caller.error is None:

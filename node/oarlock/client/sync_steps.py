@@ -22,7 +22,7 @@ from oarlock.base.http_clients import drop_tracebacks
 from oarlock.client.cancellation import Cancellation, on_cancel, raise_if_canceled
 from oarlock.client.http_requests import with_body
 from oarlock.client.pools import Pools, inherited
-from oarlock.client.retries import AttemptResult, AttemptStep, Steps
+from oarlock.client.retries import AttemptResult, AttemptStep, Steps, check_between_steps
 
 type _Replies = queue.SimpleQueue[AttemptResult | Exception | None]  # None only ends the wait.
 
@@ -41,10 +41,10 @@ class StepExecutor:
         """
         replies: _Replies = queue.SimpleQueue()
         reply: AttemptResult | None = None
-        call = None
+        call = attempt = None
         while True:
             if reply is None or not reply.ends_wait:
-                check()
+                check_between_steps(check, attempt)
                 raise_if_canceled(cancel)
             try:
                 step = steps.send(reply)
@@ -55,6 +55,7 @@ class StepExecutor:
             if is_first:
                 replies = queue.SimpleQueue()
             if isinstance(step, AttemptStep):
+                attempt = step
                 # A waiting command also runs in this thread, so that Ctrl-C closes its connection and ends the wait.
                 is_fast = is_first and (step.is_waiting_command or self._latency < step.seconds / 4)
                 if (is_fast and not step.may_be_slow and cancel is None) or not self._start(step, replies):

@@ -147,6 +147,18 @@ def test_a_waiting_thread_continues_the_batch_of_an_interrupted_thread(store, re
     assert (first, store.get("n").text) == (second, "8")
 
 
+def test_closing_the_client_leaves_every_write_of_a_running_batch_unknown(store, requests, monkeypatch):
+    monkeypatch.setattr(lanes, "LATE_SECONDS", 60)
+    requests.after = lambda request: "idempotency-key" in request.headers and store.close()
+    with ThreadPoolExecutor(9) as pool:
+        futures = overlap(pool, requests, [partial(store.increment, "n")] * 8)
+    assert {(future.exception().code, future.exception().outcome) for future in futures} == {
+        ("client_closed", "unknown")
+    }
+    with pytest.raises(RuntimeError, match="closed"):
+        store.increment("n")
+
+
 def test_a_signal_handler_can_call_and_wait_for_other_threads_during_a_call(store, requests, monkeypatch):
     def handler(*_):
         results.extend([store.increment("n"), pool.submit(store.increment, "n").result(20)])
@@ -230,6 +242,8 @@ def test_bad_arguments_are_rejected_before_anything_is_sent(store, requests):
     ):
         with pytest.raises(TypeError):
             call()
+    with pytest.raises(TypeError, match="pass its attribute `key`"):
+        store.delete_many([KeyInfo("a", 1, 1)])
     with pytest.raises(ValueError, match="64-bit"):
         store.increment("a", 2**63)
     assert requests == []

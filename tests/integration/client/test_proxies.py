@@ -10,7 +10,7 @@ from tests.integration.support.proxies import IDLE_SECONDS, PREFIX, PROXIES, pro
 from tests.integration.support.shared_cluster import shared_cluster
 from tests.support.process_cluster import free_ports
 
-from oarlock.client import Client, Conflict, Error, Held
+from oarlock.client import BulkError, Client, Conflict, Error, Held
 
 pytestmark = pytest.mark.long
 
@@ -102,6 +102,13 @@ def test_the_documentation_page_loads_below_the_path_prefix(member, url):
         member.http.get(page.url.join(link)).raise_for_status()
     (server,) = member.http.get(f"{url}/openapi.json").json()["servers"]
     assert str(page.url.join(server["url"])) == f"{url}/"
+
+
+def test_a_value_that_is_too_large_does_not_stop_a_bulk_write(url):
+    with Client(url) as store:
+        with pytest.raises(BulkError) as raised:
+            store.put_many({"bulk/large": bytes(2_200_000), "bulk/small": "v"})
+        assert (list(raised.value.failures), store.delete("bulk/small")) == (["bulk/large"], True)
 
 
 def test_a_proxys_error_pages_are_never_read_as_results(kind, member, url, tmp_path):

@@ -166,11 +166,13 @@ def test_a_call_that_is_canceled_as_it_gets_a_slot_passes_the_slot_on(run, monke
     run(scenario(Member(1000).client))
 
 
-def test_closing_the_client_fails_its_queued_calls_unsent(run):
+def test_closing_the_client_fails_its_queued_calls_unsent_and_its_running_writes_as_unknown(run):
     async def scenario(member):
         puts = await member.start_puts(3 * MAX_RUNNING)
         await member.client.close()
-        assert {type(error) for error in await asyncio.gather(*puts, return_exceptions=True)} == {RuntimeError}
+        errors = await asyncio.gather(*puts, return_exceptions=True)
+        assert {(error.code, error.outcome) for error in errors[:MAX_RUNNING]} == {("client_closed", "unknown")}
+        assert all(isinstance(error, RuntimeError) for error in errors[MAX_RUNNING:])
         assert len(member.paths) == MAX_RUNNING
 
     run(scenario(Member(1000)))
