@@ -15,7 +15,7 @@ INSTRUCTIONS = {
     "read-64": 183_000,
     "bulk": 68_900,
     "watched-bulk": 84_700,
-    "list": 41_400,
+    "list": 40_600,
     "count": 8_650,
     "sweep": 99_800,
 }

@@ -75,6 +75,7 @@ class Page(Struct, frozen=True, array_like=True):
     more: bool
     after: bytes
     revision: int
+    size_bytes: int = 0  # the total size of the keys and values in `items`
 
 
 def get(trees: Trees, key: bytes, revision: int | None = None, changes: int | None = None) -> KeyValue | None:
@@ -164,7 +165,7 @@ def range_page(
         if not step % check_steps:
             check()
         if not tree_key or (end is not None and tree_key >= end):
-            return Page(tuple(items), count, False, b"", revision)
+            return Page(tuple(items), count, False, b"", revision, page_bytes)
         if tree_key[POSITION] < at_revision:  # This version is newer than the requested revision.
             tree_key, meta = VERSIONS.seek(trees, cursor, escaped + at_revision)
             if not tree_key.startswith(escaped):  # The key was created after the requested revision.
@@ -174,9 +175,10 @@ def range_page(
             if not count_only:
                 key = unescape(escaped)
                 value = b"" if keys_only else value_at(trees, tree_key, key, meta)
-                page_bytes += len(key) + len(value)
-                if count and (count == limit or page_bytes > max_bytes):
+                next_bytes = page_bytes + len(key) + len(value)
+                if count and (count == limit or next_bytes > max_bytes):
                     break
+                page_bytes = next_bytes
                 flags, create_revision, version, _ = META.unpack_from(meta)
                 lease = lease_of(meta) if flags else 0
                 items.append(KeyValue(key, value, create_revision, revision_of(tree_key), version, lease))
@@ -187,7 +189,7 @@ def range_page(
         if (escaped := tree_key[ESCAPED]) == last_processed:
             tree_key, meta = VERSIONS.seek(trees, cursor, escaped + AFTER_KEY)
             escaped = tree_key[ESCAPED]
-    return Page(tuple(items), count, True, unescape(last_processed), revision)
+    return Page(tuple(items), count, True, unescape(last_processed), revision, page_bytes)
 
 
 def readable_metadata(trees: Trees, revision: int | None) -> StoreMetadata:

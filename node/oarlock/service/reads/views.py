@@ -73,10 +73,9 @@ class PinnedReader(LongOperation):
         """True if the request may read a single key without waiting for its turn."""
         return not self._has_read and not self._scheduler.is_busy
 
-    def may_keep(self, items: Sequence[KeyValue]) -> bool:
-        """Counts items that have been read. If the result is False, drop them, and call `wait_for_memory`."""
+    def may_keep(self, size_bytes: int) -> bool:
+        """Counts the memory of a page that was read. If the result is False, drop it and call `wait_for_memory`."""
         self._has_read = True
-        size_bytes = size_of(items)
         self._read_bytes += size_bytes
         if self._read_bytes <= SMALL_READ_BYTES:
             return True
@@ -125,7 +124,7 @@ class View(NamedTuple):
                 page = await reader.cold_reads.run(kv.range_page, reader.trees, *arguments)
             except kv.RevisionUnavailable as error:
                 raise reader.convert_error(error) from None
-            if reader.may_keep(page.items):
+            if reader.may_keep(ITEM_BYTES * len(page.items) + page.size_bytes):
                 reader.usage.keys += page.count
                 if page.more:
                     reader.load.record_progress(reader.usage)
@@ -173,7 +172,7 @@ class View(NamedTuple):
                 page = await reader.cold_reads.run(self._read_values, reader.trees, items, position)
             except kv.RevisionUnavailable as error:
                 raise reader.convert_error(error) from None
-            if reader.may_keep(page):
+            if reader.may_keep(size_of(page)):
                 position += len(page)
                 yield page
             else:

@@ -183,3 +183,10 @@ def test_out_of_range_limit_is_rejected(kv: Driver) -> None:
 def test_empty_store_returns_an_empty_page(kv: Driver) -> None:
     assert page(kv) == Page((), 0, False, b"", 0)
     assert page(kv, revision=0) == Page((), 0, False, b"", 0)
+
+
+def test_a_page_has_the_size_of_its_own_keys_and_values(kv: Driver) -> None:
+    for key in (b"a", b"bb", b"ccc"):
+        kv.command(encode_put(key, b"value"))
+    assert [page(kv, limit=limit).size_bytes for limit in (2, 3)] == [13, 21]
+    assert page(kv, keys_only=True).size_bytes == 6
