@@ -11,7 +11,7 @@ from oarlock.version import __version__
 HEADERS = {"user-agent": f"oarlock-client/{__version__}", "accept-encoding": "identity"}
 
 # httpx would leave the path and the query of such a URL unchanged.
-_NORMALIZED = re.compile(r"(https?://[^/?#]+)((?:/[\w%~-][\w%~.-]*)+)(?:\?([\w%~.=&+-]+))?", re.ASCII)
+_NORMALIZED = re.compile(r"(https?://[^/?#]+)((?:/[\w%~-][\w%~.-]*)+)(?:\?([\w%~.=&+/-]+))?", re.ASCII)
 _SHORT_URL_LENGTH = 8192
 
 
