@@ -45,6 +45,7 @@ def main() -> None:
     from oarlock.cli.app import COMMANDS, build_app, build_outline
 
     if is_completion:
+        sys.set_lazy_imports("all")  # A completion needs only the declarations of a command, and runs none of its code.
         typed = _command_name(_finished_words(os.environ))
         app = build_app(typed) if typed in COMMANDS else build_outline()
     else:

@@ -7,7 +7,7 @@ import sys
 import pytest
 from typer.testing import CliRunner
 
-from oarlock.cli.app import build_app, build_outline
+from oarlock.cli.app import COMMANDS, build_app, build_outline
 
 PROGRAM = """
 import atexit, sys
@@ -40,3 +40,11 @@ def test_completion_imports_no_other_command(shell, line, expected):
     assert expected in done.stdout
     assert "oarlock.cli.app" in done.stderr.split()
     assert {"oarlock.cli.serve.command", "pydantic"} & set(done.stderr.split()) == set()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", COMMANDS)
+def test_every_command_can_be_completed_with_lazy_imports(name):
+    env = {"_OARLOCK_COMPLETE": "complete_bash", "COMP_WORDS": f"oarlock {name} --", "COMP_CWORD": "2"}
+    done = subprocess.run([sys.executable, "-m", "oarlock.cli"], env=os.environ | env, capture_output=True, text=True)
+    assert (done.stderr, "--help" in done.stdout.split()) == ("", True)
