@@ -80,17 +80,15 @@ def short_hash(*parts: object) -> str:
 def debian_directory() -> pathlib.Path:
     """Returns a root file system of Debian `SUITE`. Its Python 3.13 is the one in the images of 0.7.0 and earlier."""
     output = CACHE / f"{SUITE}-{short_hash(SUITE, PACKAGES, UNNEEDED)}"
-    if not output.exists():
-        partial = output.with_suffix(".partial")
-        shutil.rmtree(partial, ignore_errors=True)
-        log = subprocess.run(["debootstrap", "--variant=minbase", f"--include={PACKAGES}", SUITE, str(partial)],
-                             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)  # fmt: skip
-        if log.returncode:
-            sys.exit(f"debootstrap failed:\n{log.stdout[-4000:]}")
-        for name in UNNEEDED:
-            shutil.rmtree(partial / name, ignore_errors=True)
-            (partial / name).mkdir()
-        partial.rename(output)
+    with made_once(output) as partial:
+        if partial:
+            log = subprocess.run(["debootstrap", "--variant=minbase", f"--include={PACKAGES}", SUITE, str(partial)],
+                                 stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)  # fmt: skip
+            if log.returncode:
+                sys.exit(f"debootstrap failed:\n{log.stdout[-4000:]}")
+            for name in UNNEEDED:
+                shutil.rmtree(partial / name, ignore_errors=True)
+                (partial / name).mkdir()
     return output
 
 
