@@ -155,7 +155,8 @@ def test_httpx_works_without_its_private_command_line_module() -> None:
 
 @pytest.mark.parametrize("origin", ["http://m1", "https://M1.example:443", "http://[::1]:2379/a.b", "http://ü.example"])
 @pytest.mark.parametrize(
-    "path", ["", "/v1/kv/a%2Fb.c~", "/v1/kv?prefix=a+b%FF&limit=1", "/v1/kv?", "/v1/../a", "/v1/a/", "/v1/é ?é", "/a#b"]
+    "path",
+    ["", "/v1/kv/a%2Fb.c~", "/v1/kv?prefix=a+b%FF&after=a/../b", "/v1/kv?", "/v1/../a", "/v1/a/", "/v1/é ?é", "/a#b"],
 )
 def test_the_client_builds_the_same_requests_as_httpx(origin: str, path: str) -> None:
     """The client sets a private attribute of `httpx.URL`."""
