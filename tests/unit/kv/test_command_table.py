@@ -8,7 +8,7 @@ from oarlock.kv import KvMachine
 from oarlock.kv.apply.session import COMMANDS
 from oarlock.kv.commands import Operation
 
-LAST_RELEASED_TAG, LAST_RELEASED_VERSION = 14, 5
+LAST_RELEASED_TAG, LAST_RELEASED_VERSION = 17, 6
 
 
 @pytest.mark.parametrize("command", get_args(Operation))
