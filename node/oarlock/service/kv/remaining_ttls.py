@@ -29,7 +29,7 @@ _PERMANENT: Final = _OwnLease(0, inf)
 
 
 async def remaining_ttls_ms(consensus: Consensus, context: RequestContext, keys: Sequence[bytes]) -> dict[bytes, float]:
-    """Returns the time left for each key that now has its own TTL, 0 for a missing key, and infinity for a permanent key.
+    """Returns the time left for each key with its own TTL, 0 if it is missing, or infinity if it is permanent.
 
     The keys of locks and of other leases are omitted. The caller must have checked the permission to read the keys.
     """
