@@ -47,10 +47,15 @@ class ClusterVersion:
 
     @property
     def members(self) -> dict[NodeId, MemberVersions]:
-        """The versions of each member of the latest configuration."""
+        """The versions of each member of the latest configuration, and of each removed member that still gets the log.
+
+        A removed member would report an error if it received a version that it lacks. The leader stops sending to it at
+        most one election timeout after the removal is committed.
+        """
+        core = self._core
         return {
-            member: self.own if member == self._core.node_id else self._peers.get(member, MemberVersions())
-            for member in self._core.placed.configuration.member_ids
+            member: self.own if member == core.node_id else self._peers.get(member, MemberVersions())
+            for member in (*core.placed.configuration.member_ids, *core.peers)
         }
 
     @property

@@ -103,3 +103,23 @@ def test_no_write_is_logged_before_version_5() -> None:
     }
     assert [entry for entry in cluster.truth.values() if entry.kind == EntryKind.COMMANDS] == []
     assert cluster[leader].version.explain_wait() == "the states differ"
+
+
+@pytest.mark.parametrize("is_voter", [True, False])
+@pytest.mark.parametrize("is_down", [True, False])
+def test_a_removed_member_neither_receives_nor_holds_a_version_that_it_lacks(is_voter: bool, is_down: bool) -> None:
+    cluster = with_data_of(5)
+    leader = cluster.elect("abc")
+    old, core = cluster.follower(leader) if is_voter else "d", cluster[leader].core
+    announce(cluster, 6)
+    announce(cluster, 5, old)
+    assert raised(cluster) == []
+    if is_down:
+        cluster.kill(old)
+    cluster.eat = lambda message: message.sender == node_id(old)  # The leader keeps sending to it after the removal.
+    before = core.placed.configuration
+    voters, learners = ([one for one in some if one.id != node_id(old)] for some in (before.voters, before.learners))
+    core.change_configuration(voters, learners, core.placed.id, cluster.now)
+    cluster.run(1.0)
+    assert raised(cluster) == [6]
+    assert [entry for entry in cluster.site(old).disk.entries if entry.kind == EntryKind.VERSION] == []
