@@ -3,8 +3,8 @@
 Invariants:
 * Only one write transaction is open at a time. It belongs to an ApplyJob, to a call to `maintain`, or to several
   finished jobs (safety rule 49, shared transactions). The transaction starts and ends on the same thread.
-* No read transaction outlives an event loop iteration, except to copy a snapshot or to run a slow command or query
-  (safety rule 25, short read transactions). A `with` block that uses `reader()` must therefore not contain an `await`.
+* No read transaction outlives an event loop iteration, apart from the exceptions in safety rule 25 (short read
+  transactions). A `with` block that uses `reader()` must therefore not contain an `await`.
 * The properties of `Environment` report the state after the last finished job, never the changes of a job in progress
   (safety rule 24, non-blocking apply).
 * This module never syncs the file. It only holds the pins, which are long-lived read transactions that protect the

@@ -117,7 +117,6 @@ def _check(stream: BinaryIO, name: str) -> None:
 class _Import:
     def __init__(self, client: CommandClient, *, overwrite: bool, resume: bool) -> None:
         self.totals, self._client, self._overwrite = Totals(), client, overwrite
-        self._condition = {} if overwrite else {"if_revision": 0}
         self._reads_first = resume  # Where keys exist, as in a repeated import, a read is cheaper than a write.
 
     def import_all(self, reader: ExportReader) -> None:
@@ -137,7 +136,7 @@ class _Import:
     def progress(self) -> str:
         return (
             f"{self.totals} The import is complete up to line {self.totals.line:,}, and up to {BATCH_KEYS:,} later keys"
-            " may also have been written. To continue once the cause is fixed, add --resume."
+            " may also have been written. To continue, add --resume."
         )
 
     def _import(self, batch: Sequence[Entry]) -> None:
@@ -163,9 +162,7 @@ class _Import:
     def _put_alone(self, entry: Entry, ttl: float | None) -> list[Entry]:
         """Returns the entry if its key exists."""
         try:
-            self._client.put(
-                _key_text(entry), entry.value_bytes, ttl=ttl, if_revision=self._condition.get("if_revision")
-            )
+            self._client.put(_key_text(entry), entry.value_bytes, ttl=ttl, if_revision=None if self._overwrite else 0)
         except Conflict:
             return [entry]
         except Error as error:
@@ -175,7 +172,8 @@ class _Import:
 
     def _put_together(self, writes: Sequence[tuple[Entry, float | None]]) -> list[Entry]:
         """Returns the entries whose keys exist."""
-        results = self._client.write_batch([_operation(entry, ttl) | self._condition for entry, ttl in writes])
+        condition = {} if self._overwrite else {"if_revision": 0}
+        results = self._client.write_batch([_operation(entry, ttl) | condition for entry, ttl in writes])
         errors = [
             (entry, result["error"]) for (entry, _), result in zip(writes, results, strict=True) if "error" in result
         ]
