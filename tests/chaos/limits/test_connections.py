@@ -23,7 +23,7 @@ from tests.chaos.limits.clients import (
     start_calls,
     statuses,
 )
-from tests.chaos.limits.limited_cluster import MIB, LimitedCluster, limited_cluster, limited_members
+from tests.chaos.limits.limited_cluster import HEADROOM_BYTES, MIB, LimitedCluster, limited_cluster, limited_members
 from tests.support import raw_http2
 from tests.support.client_certificates import new_ca
 from tests.support.grpc_server import serving, until
@@ -235,7 +235,7 @@ async def test_calls_that_fit_into_the_smallest_member() -> None:
 async def test_limits_that_are_reached_together(tmp_path: Path) -> None:
     """Streams, watches, large headers and TLS connections use up the capacity, and then the request memory.
 
-    This load has the highest peak of all. The member must survive it, although little memory remains for its files.
+    This load has the highest peak of all.
     """
     files = new_ca(tmp_path / "ca").issue("member", ["127.0.0.1"])
     options = ["--tls-cert", files.certificate, "--tls-key", files.key, "--tls-ca", files.authority]
@@ -264,6 +264,7 @@ async def test_limits_that_are_reached_together(tmp_path: Path) -> None:
             connection.writer.write(b" /v1/kv/k HTTP/1.1\r\nHost: a\r\nContent-Length: 500000\r\n\r\n" + bytes(500_000))
         assert {200} <= set(await statuses(encrypted)) <= {200, 201, 429}
         await cluster.kill_leader()
+        assert cluster.peak_bytes[loaded.name] < MIN_MEMORY_LIMIT_BYTES - HEADROOM_BYTES
 
 
 @pytest.mark.long

@@ -18,6 +18,7 @@ from typing import Final
 
 from oarlock.api.http.errors import ApiError, problem_body
 from oarlock.api.transport.client_certificates import CertifiedConnections
+from oarlock.api.transport.tls_layer import accept_tls
 from oarlock.base.event_logging import log
 from oarlock.tls import Mode
 
@@ -28,7 +29,6 @@ HANDSHAKES_PER_ITERATION: Final = 8  # Each TLS handshake takes a few millisecon
 LOG_INTERVAL_SECONDS: Final = 60.0
 MAX_REASONS: Final = 100
 MAX_READ_BYTES: Final = 64 * 1024
-TLS_SHUTDOWN_SECONDS: Final = 1.0  # How long to wait for the client to complete a TLS shutdown.
 LAST_HANDSHAKE_SECONDS: Final = 0.5
 ACCEPT_RETRY_SECONDS: Final = 0.2  # How long to pause after the operating system fails to accept a connection.
 
@@ -185,9 +185,7 @@ class Acceptor:
                 await asyncio.sleep(0)
             # The CAs are read before the context, so a concurrent reload can only cause an unnecessary check.
             authorities = self._certified.authorities() if self._certified is not None else b""
-            transport, _ = await self._loop.connect_accepted_socket(
-                self._make_protocol, connection, ssl=tls_policy.context(), ssl_shutdown_timeout=TLS_SHUTDOWN_SECONDS
-            )
+            transport = await accept_tls(connection, tls_policy.context(), self._make_protocol())
             if self._certified is not None:
                 self._certified.add(transport, authorities)
         elif first_byte is not None and tls_policy.mode is Mode.PERMISSIVE:

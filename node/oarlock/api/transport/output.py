@@ -17,12 +17,12 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
+from oarlock.api.transport.tls_layer import NARROW_BYTES
 from oarlock.base import system
 from oarlock.runtime.sharing.memory import EVICTION_SECONDS, Account
 
 PIECE_BYTES: Final = 64 << 10
 UNCHARGED_BYTES: Final = 16 << 10  # A plaintext connection pauses, and is charged, beyond this much buffered output.
-NARROW_BYTES: Final = 16 << 10  # the size of a piece, and half of the receive buffer, with narrow TLS buffers
 READING_BYTES: Final = 32 << 10  # A client with a full buffer makes progress by reading this much.
 CLOSE_CHECK_SECONDS: Final = 0.05  # A closing connection checks this often whether its output has been sent.
 CONFIRMATION_SECONDS: Final = 0.001  # A check that has found no output is repeated after this time.
@@ -32,6 +32,28 @@ LINGER_SECONDS: Final = 1.0  # After all output has been sent, the client has th
 def allowed_stall_seconds(account: Account, stall_seconds: float) -> float:
     """Returns how long a client may stop reading. The time is short while the member needs its memory back."""
     return EVICTION_SECONDS if account.must_release else stall_seconds
+
+
+class _LostTransport(asyncio.Transport):
+    """Replaces the transport of a lost connection, whose TLS buffers would otherwise await the garbage collector."""
+
+    def is_closing(self) -> bool:
+        return True
+
+    def abort(self) -> None:
+        pass
+
+    def pause_reading(self) -> None:
+        pass
+
+    def resume_reading(self) -> None:
+        pass
+
+    def get_write_buffer_size(self) -> int:
+        return 0
+
+
+LOST_TRANSPORT: Final = _LostTransport()
 
 
 class ConnectionOutput:
@@ -115,6 +137,10 @@ class ConnectionOutput:
         return self.stalled_since is None
 
     def on_lost(self) -> None:
+        self._discard_output()
+        self.transport = LOST_TRANSPORT
+
+    def _discard_output(self) -> None:
         self._stop_writing()
         self._pieces.clear()
         self.stalled_since, self._unsent_bytes = None, 0
@@ -163,7 +189,7 @@ class ConnectionOutput:
 
     def abort(self) -> None:
         """Closes the connection immediately, and discards its output."""
-        self.on_lost()
+        self._discard_output()
         self.transport.abort()
 
     def sweep(self, now: float) -> None:

@@ -68,7 +68,7 @@ def contexts(tmp_path_factory) -> tuple[ssl.SSLContext, ssl.SSLContext]:
 
 @pytest.fixture(autouse=True)
 def short_timers(monkeypatch) -> None:
-    monkeypatch.setattr(acceptor, "TLS_SHUTDOWN_SECONDS", 0.02)
+    monkeypatch.setattr("oarlock.api.transport.tls_layer.TLS_SHUTDOWN_SECONDS", 0.02)
     monkeypatch.setattr("oarlock.api.transport.http1.connection.SHUTDOWN_GRACE_SECONDS", 0)
     monkeypatch.setattr("oarlock.api.transport.http2.connection.ACKNOWLEDGMENT_SECONDS", 0)
 

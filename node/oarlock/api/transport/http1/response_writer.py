@@ -159,6 +159,9 @@ class _Stream:
 
     def begin(self, headers: Headers) -> None:
         cycle = self._cycle
+        if cycle.disconnected:
+            cycle.response_started = True
+            return
         if self._chunked:
             headers.append((b"transfer-encoding", b"chunked"))
         else:
