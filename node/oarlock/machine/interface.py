@@ -158,7 +158,7 @@ class LeaderState(Protocol):
 
         This method is called about ten times per second, but only after an entry of the leader's term has been applied.
         It passes a damaged record to `on_damage`, and continues with the other records. The requests of the last
-        `wait_seconds` may not have been passed to `handle_request` yet.
+        `wait_seconds` may not have been passed to `handle_request` yet. That time can be infinite on a new leader.
         """
 
     def handle_request(

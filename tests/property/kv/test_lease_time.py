@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass
+from math import inf
 from pathlib import Path
 
 import pytest
@@ -64,7 +65,7 @@ class Leaders:
         batch = Batch(WALL_MS, tuple(Command(encode(one)) for one in operations))
         return self.driver.apply([self.driver.entry(EntryKind.COMMANDS, encode_batch(batch), self.term)])[0]
 
-    def tick(self, seconds: float = STEP) -> list[Operation]:
+    def tick(self, seconds: float = STEP, wait_seconds: float = 0.0) -> list[Operation]:
         """Applies the previous tick's proposals, which may be from an earlier term, and returns the new proposals."""
         if self._proposed:
             self.apply(*(decode_operation(payload) for _, payload in self._proposed))
@@ -72,7 +73,8 @@ class Leaders:
             proposer.on_settled(payload)
         self.elapsed += seconds
         with self.driver.environment.reader() as trees:
-            self._proposed = [(self._lessor, payload) for payload in self._lessor.due_commands(trees, self.now)]
+            payloads = self._lessor.due_commands(trees, self.now, wait_seconds=wait_seconds)
+        self._proposed = [(self._lessor, payload) for payload in payloads]
         return [decode_operation(payload) for _, payload in self._proposed]
 
     def due_again(self) -> list[bytes]:
@@ -376,4 +378,16 @@ def test_a_stored_deadline_does_not_end_a_lease_whose_keepalive_was_abandoned(le
     leaders.run(9.5)
     assert list(leaders.stored()) == [1]
     leaders.run(1.5)
+    assert not leaders.stored()
+
+
+@pytest.mark.usefixtures("small_memory")
+def test_a_new_leader_that_has_served_no_waiting_request_revokes_nothing(leaders: Leaders) -> None:
+    leaders.apply(*(ttl_key(lease, 5_000) for lease in range(1, 101)))
+    leaders.run(2)
+    leaders.elect(1)
+    for _ in range(round(10 / STEP)):
+        leaders.tick(wait_seconds=inf)
+    assert len(leaders.stored()) == 100
+    leaders.run(2)
     assert not leaders.stored()

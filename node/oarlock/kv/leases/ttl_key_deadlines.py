@@ -68,10 +68,11 @@ class TtlKeyDeadlines:
             self._offset_seconds, self._recorded_at = recorded_ms / 1000 - time, time
 
     def clock_ms(self, trees: Trees, time: float) -> int:
+        """Returns the lease clock at `time`, which may be minus infinity."""
         if self._offset_seconds is None:
             metadata = read_lease_metadata(trees)
             return metadata.clock_ms if metadata else 0
-        return floor((time + self._offset_seconds) * 1000)
+        return floor(max(0.0, time + self._offset_seconds) * 1000)
 
     def expired(self, trees: Trees, time: float) -> Iterator[tuple[int, int]]:
         """Yields the ID and the sequence number of each lease whose stored deadline had passed at `time`."""
