@@ -147,13 +147,13 @@ class Housekeeping:
         has read its log, so the index must be stored outside the log.
         """
         if self._lifecycle.auth.switched_at > self._parts.directory.identity.access_at:
-            await self._parts.identity_writer.update(access_at=self._lifecycle.auth.switched_at)
+            await self._parts.identity_writer.write(access_at=self._lifecycle.auth.switched_at)
 
     async def _save_release(self, driver: Driver) -> None:
         """Records that the upgrade has reached this directory, which ends the check in `startup/upgrade_check.py`."""
         is_serving = driver.core.leader and not driver.replica.writes.awaits_version
         if is_serving and self._parts.directory.identity.release != __version__:
-            await self._parts.identity_writer.update(release=__version__)
+            await self._parts.identity_writer.write(release=__version__)
 
     async def _measure_disk(self) -> None:
         self._parts.identity_writer.save_divergence(self._lifecycle.participation.disabled)
