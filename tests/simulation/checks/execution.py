@@ -95,6 +95,7 @@ class Operation:
     mark: str
     arguments: dict[str, Any] = field(default_factory=dict)
     key: str = ""
+    token: str = "steady"  # All attempts use it, because an idempotency key belongs to its caller.
     attempts: list[Attempt] = field(default_factory=list)
 
 

@@ -127,6 +127,7 @@ class ChainClients:
         operation = self.operation(self.rng.choices(list(SHARES), list(SHARES.values()))[0])
         if operation.kind != "look" and self.rng.random() < 0.5:
             operation.key = f"key-{operation.mark}"
+        operation.token = "guest" if self.rng.random() < 0.25 else "steady"
         self._try(operation)
         if operation.key and self.rng.random() < 0.25:  # A duplicate races with the original.
             self.loop.after(self.rng.choice((0.0, 0.002, 0.5)), self._duplicate, operation)
@@ -151,8 +152,7 @@ class ChainClients:
 
         rng = self.rng
         wait = rng.choice((0.0, 0.05, 1.0)) if operation.kind == "take" else 0.0
-        token = "guest" if rng.random() < 0.25 else "steady"
-        attempt = self.send(operation, self._choose_member(), finished, wait, token, rng.choice(TIMEOUT_SECONDS))
+        attempt = self.send(operation, self._choose_member(), finished, wait, rng.choice(TIMEOUT_SECONDS))
 
     def send(
         self,
@@ -160,7 +160,6 @@ class ChainClients:
         process: Process,
         finished: Callable[[], None],
         wait_seconds: float = 0.0,
-        token: str = "steady",
         timeout_seconds: float = PROBE_SECONDS,
     ) -> Attempt:
         attempt, number = Attempt(self.world.now), next(self._numbers)
@@ -180,8 +179,8 @@ class ChainClients:
                 self.loop.after(0.001, end, None, "not_applied")
                 return
             if self._uses_tokens and not self.stopped:
-                self._change_tokens(process, token)
-            request = request_of(operation, wait_seconds, token if self._uses_tokens else "")
+                self._change_tokens(process, operation.token)
+            request = request_of(operation, wait_seconds, operation.token if self._uses_tokens else "")
             exchange = Exchange(process, request, lambda response: self.loop.after(0.001, end, response))
             process.loop.after(timeout_seconds, exchange.leave)
             exchange.begin(process.api)
