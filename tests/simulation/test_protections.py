@@ -23,7 +23,7 @@ HANDOVER_CALLS = round(2 * 1.5 / STEP_SECONDS)
 
 PROTECTED = ("hung_L", "hung_F", "slow_L", "slow_F", "mtu_L", "mtu_F")
 FAULTS = (*PROTECTED, "dead_L", "dead_F", "isolated_F", "cut_SF", "cut_LF", "slow_S")
-UNFORESEEABLE = [{"mtu_L", "hung_F"}, {"mtu_L", "slow_F"}, {"mtu_L", "slow_S"}, {"hung_L", "mtu_F"}]
+UNFORESEEABLE = [{"mtu_L", "hung_F"}, {"mtu_L", "slow_F"}, {"mtu_L", "slow_S"}, {"hung_L", "mtu_F"}, {"mtu_L", "mtu_F"}]
 """Rule 57 accepts these pairs. The leader cannot commit, and cannot see that the others would do no better."""
 
 
