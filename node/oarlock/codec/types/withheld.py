@@ -127,7 +127,7 @@ def visible_fields(cls: Any) -> tuple[str, ...]:
     return tuple(
         name
         for name, info in cls.__pydantic_fields__.items()
-        if not (info.exclude or getattr(info, "exclude_if", None))  # pydantic 2.11 lacks the second attribute.
+        if not (info.exclude or info.exclude_if)
         and not (name in serialized or _has_serializer(info.rebuild_annotation()))
     )
 
