@@ -35,7 +35,7 @@ def allowed_stall_seconds(account: Account, stall_seconds: float) -> float:
 
 
 class _LostTransport(asyncio.Transport):
-    """Replaces the transport of a lost connection, whose TLS buffers would otherwise await the garbage collector."""
+    """Replaces the transport of a lost connection, so that its TLS buffers are freed without a garbage collection."""
 
     def is_closing(self) -> bool:
         return True

@@ -1,8 +1,8 @@
 """Adds TLS to an accepted socket, and limits how much the TLS layer reads at once.
 
 The TLS layer has two input buffers, which grow to the size of the largest read and never shrink. The socket's receive
-buffer is no sufficient limit, because a client may send the whole initial window of TCP at once. Event loops have no
-option for the size of a read, so this module creates their TLS protocol itself, and puts a limit below it.
+buffer cannot keep reads small, because a client may send its whole initial TCP window at once. Event loops have no
+option for the size of a read, so this module creates the loop's TLS protocol itself, and wraps it to limit each read.
 """
 
 import asyncio

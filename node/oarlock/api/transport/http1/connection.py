@@ -168,7 +168,7 @@ class BoundedProtocol(HttpToolsProtocol):
         self.deferred = b""
         self.sender.mark_left()
         self.output.on_lost()
-        self.flow._transport = self.output.transport
+        self.flow._transport = self.output.transport  # uvicorn's reference would keep the TLS buffers in memory.
         if self.allotment is not None:
             self.allotment.release()
         self.idle_connections.pop(self, None)
