@@ -13,6 +13,8 @@ from contextlib import contextmanager
 
 import httpx
 
+from oarlock.client.own_pod import with_local_name
+
 _ROUTE = re.compile(rb"/(v1|admin)(/.*)?$|/$")
 
 
@@ -30,7 +32,7 @@ class PlaintextTransport(httpx.HTTPTransport):
                     return response
                 response.read()
             self._confirmed.add(request.url.netloc)
-        return super().handle_request(request)
+        return super().handle_request(with_local_name(request))
 
 
 class AsyncPlaintextTransport(httpx.AsyncHTTPTransport):
