@@ -31,7 +31,6 @@ from tests.support.state_machine_driver import TickingClock, apply, publish
 from oarlock.kv import KvMachine, encode_compact, encode_delete, encode_put, list_page
 from oarlock.machine import Batch, Command, Environment, encode_batch
 from oarlock.machine.command import Status
-from oarlock.machine.idempotency import LIFETIME_MS
 from oarlock.raft.types import Configuration, Entry, EntryKind, HardState, Member
 from oarlock.runtime.startup import crash_recovery
 from oarlock.runtime.startup.crash_recovery import recover
@@ -43,6 +42,7 @@ SEGMENT = 1 << 16
 MEMORY = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None  # syncs of LMDB's own cost nothing there
 PAGE = 4096
 ENTRY_MS = 100_000  # of cluster time between two entries
+LIFETIME_MS = 300_000  # The manual promises five minutes, so the model does not import this value.
 KEYS = (b"a", b"a\0", b"b", b"\xff")
 keys = st.sampled_from(KEYS)
 commands = st.one_of(
