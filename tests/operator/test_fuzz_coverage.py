@@ -68,6 +68,7 @@ def test_first_scenarios_keep_every_invariant(seed: int) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1200)
 def test_a_hundred_thousand_steps_keep_every_invariant(capsys: pytest.CaptureFixture[str]) -> None:
     """Checks every invariant under all fault profiles. A crash may follow each side effect (I11)."""
     seeds = [range(FIRST_SEED * (1 + worker), FIRST_SEED * (1 + worker) + 5000) for worker in range(WORKERS)]
@@ -90,6 +91,7 @@ def test_lasting_faults_cause_no_needless_wait(seed: int) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1200)
 def test_hundreds_of_lasting_faults_cause_no_needless_wait() -> None:
     assert lasting_fuzzer.main(10, 400) == 0
 

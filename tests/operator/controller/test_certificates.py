@@ -347,7 +347,7 @@ async def test_ca_that_was_dropped_from_the_bundle_does_not_sign_again() -> None
 
 @pytest.mark.long
 async def test_rollback_keeps_tls_once_the_peer_urls_are_https() -> None:
-    """They became https, then nobody led, and a bad image came: the last good template spoke plain HTTP."""
+    """A bad image joins the last step of enabling TLS. The rollback undoes that step, but not the first one."""
     sim = OpenSim(3)
     reconciler = await sim.run(30)
     sim.edit(tls={})
@@ -360,9 +360,12 @@ async def test_rollback_keeps_tls_once_the_peer_urls_are_https() -> None:
     sim.edit(image="oarlock/node:bad")
     await sim.run(150, reconciler)
     sim.cut_off.clear()
-    await sim.run(30, reconciler)
+    await sim.run(150, reconciler)  # The update starts only when the cluster has a leader again.
     assert "RolledBack" in condition_text(sim, "Progressing")
     assert "All 3 voters participate" in condition_text(sim, "Degraded")
+    assert (stages(sim), urls(sim)) == ({"Both"}, {"https"})
+    sim.edit(image="oarlock/node:corrected")
+    await sim.run(60, reconciler)
     assert (stages(sim), urls(sim)) == ({"Required"}, {"https"})
 
 

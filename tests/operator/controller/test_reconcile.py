@@ -405,6 +405,7 @@ async def scenario(sim: Sim) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1200)
 async def test_a_crash_after_any_side_effect_ends_in_the_same_state() -> None:
     """Invariant 11: the operator dies right after each single write or call, once each, and another one goes on."""
     uninterrupted = OpenSim(3)

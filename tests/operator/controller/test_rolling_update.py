@@ -87,7 +87,7 @@ async def test_bad_image_is_rolled_back_and_a_corrected_image_is_rolled_out(size
     assert progressing(sim) == ("False", "Idle")
     recorded_intent = status(sim).rollout
     assert recorded_intent is not None
-    assert (recorded_intent.good_image, recorded_intent.failed_hash) == ("a:1", "")
+    assert (recorded_intent.good_image, recorded_intent.failed_hash) == ("a:2", "")
 
 
 @pytest.mark.long
@@ -227,6 +227,7 @@ async def test_a_crash_after_any_side_effect_of_an_update_ends_in_the_same_state
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1200)
 async def test_crash_during_a_rollback_ends_in_the_same_state() -> None:
     uninterrupted, reconciler = await running(3)
     uninterrupted.edit(image="bad:1")

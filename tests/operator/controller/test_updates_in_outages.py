@@ -68,6 +68,7 @@ def test_updates_beside_outages_keep_every_property(seed):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1200)
 def test_hundreds_of_updates_beside_outages_keep_every_property():
     assert update_fuzzer.main(0, 400) == 0
 

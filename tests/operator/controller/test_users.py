@@ -37,13 +37,12 @@ async def test_admin_secret_is_created_before_authentication_is_enabled() -> Non
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("after", range(1, 7))
+@pytest.mark.parametrize("after", range(1, 11))
 async def test_token_issuance_completes_after_an_operator_crash(after: int) -> None:
     """After each of the steps that make an administrator's token, and a user's."""
-    sim = AuthSim(1)
-    sim.objects[(names.KIND, NAME)]["spec"].pop("auth")
+    sim = AuthSim(1, enabled=False)
     await sim.run()
-    sim.edit(auth={})
+    sim.edit(auth={"enabled": True})
     sim.add_user("web", read=["a/"])
     sim.fail_after = after
     with pytest.raises(Crash):
