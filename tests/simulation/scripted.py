@@ -72,6 +72,7 @@ class ScriptedCluster:
         self.network = Network(self.world)
         self.members = [Process(self.world, self.network, f"m{number}", root) for number in range(size)]
         self.lagging: set[Process] = set()  # these members replicate entries but do not apply them
+        self.grants_leases = False  # If true, `lease_key` grants a lease instead of writing a key with a TTL.
         self._admin = Admin(self.world, self.members, size, change_probability=0.0)
         for member in self.members:
             member.machine = machine or (lambda one: ForgetfulKv(lambda: one in self.lagging))
@@ -180,9 +181,13 @@ class ScriptedCluster:
 
     def lease_key(self, key: str, ttl_seconds: float) -> str:
         """Writes a key with a lease of its own and returns the lease."""
-        call = self.call(self.leader, "PUT", f"/v1/kv/{key}?ttl_seconds={ttl_seconds}", b"value")
+        if self.grants_leases:
+            lease: str = self.call(self.leader, "POST", "/v1/leases", {"ttl_seconds": ttl_seconds}).json["lease"]
+            call = self.call(self.leader, "PUT", f"/v1/kv/{key}?lease={lease}", b"value")
+        else:
+            call = self.call(self.leader, "PUT", f"/v1/kv/{key}?ttl_seconds={ttl_seconds}", b"value")
+            lease = call.json["lease"]
         assert call.status == 201, call
-        lease: str = call.json["lease"]
         return lease
 
 

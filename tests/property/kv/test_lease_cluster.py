@@ -13,9 +13,12 @@ from oarlock.service.kv import locks
 LATE = 0.75  # seconds by which a lease may outlive its TTL on an undisturbed leader
 
 
-@pytest.fixture(params=range(2), ids="seed{}".format)
+@pytest.fixture(params=[(seed, kind) for kind in ("lease", "ttl") for seed in range(2)], ids="{0[1]}-seed{0[0]}".format)
 def cluster(request: pytest.FixtureRequest) -> Iterator[ScriptedCluster]:
-    with running_cluster(request.param) as running:
+    """The leader tracks granted leases and keys with a TTL in different ways."""
+    seed, kind = request.param
+    with running_cluster(seed) as running:
+        running.grants_leases = kind == "lease"
         yield running
 
 
