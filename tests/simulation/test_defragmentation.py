@@ -231,6 +231,20 @@ def test_no_command_of_a_custom_state_machine_runs_twice() -> None:
         assert run.result()
 
 
+def test_a_state_whose_log_may_have_old_calls_is_not_defragmented(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Old data is in that state until its version has risen. No member writes such data, so this moves the limit."""
+
+    class Counter(Machine):
+        count: Value[int] = Value(0)
+
+    with running_cluster(0, 1, machine=lambda _: TypedMachine(Counter, work_clock=lambda: 0.0)) as cluster:
+        version = cluster.leader.node.environment.cluster_version + 1
+        monkeypatch.setattr(TypedMachine, "executes_since", version)
+        run = start(cluster.leader)
+        cluster.until(run.done)
+        assert f"needs cluster version {version}" in str(run.exception())
+
+
 def test_clients_never_go_back_in_time_after_a_failed_commit() -> None:
     with running_cluster(0) as cluster:
         leader = cluster.leader

@@ -270,7 +270,7 @@ TIERS = (
         minutes=1,
         paths=("tests/mutants",),
         options=PARALLEL,
-        preparations=(kubernetes_if_possible,),
+        preparations=(kubernetes_if_possible, proxies_and_etcdctl),
     ),
     Tier(
         "chaos",

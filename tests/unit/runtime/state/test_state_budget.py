@@ -38,7 +38,8 @@ def test_the_budget_of_a_stranger_is_ignored() -> None:
 def test_a_report_from_an_earlier_term_is_ignored() -> None:
     cluster, leader, (older, _) = at_rest()
     member = cluster[leader]
-    member.receive(Report(node_id(older), node_id(leader), False), cluster.now)
+    member.receive(Report(node_id(older), node_id(leader), False, state_budget=0), cluster.now)
+    assert member.reports.first_over_budget(1) == node_id(older)
     cluster.split(leader, "".join(name for name in "abc" if name != leader))
     cluster.elect("".join(name for name in "abc" if name != leader))
     cluster.heal()
