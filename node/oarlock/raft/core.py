@@ -375,14 +375,15 @@ class Core:
         if not any(peer.leaving for peer in state.peers.values()):  # Only an old configuration has its address.
             state.configurations.compact(log.start_index)
 
-    def limit_stored_log(self, first: int, *, prefer_snapshots: bool = False) -> None:
+    def limit_stored_log(self, first: int, *, prefer_snapshots: bool = False, copy_to_new_peers: bool = False) -> None:
         """Records that no entry before `first` can be read from disk for a peer.
 
         With `prefer_snapshots`, a peer receives an existing snapshot rather than the entries on disk that it covers.
+        With `copy_to_new_peers`, a peer with an empty log waits for a snapshot that covers all earlier terms.
         """
         state = self._state
         state.log.stored_from = max(state.log.stored_from, first)
-        state.prefers_snapshots = prefer_snapshots
+        state.prefers_snapshots, state.copies_to_new_peers = prefer_snapshots, copy_to_new_peers
 
     def log_read(self, request: LogRead, entries: Sequence[Entry], now: float) -> None:
         """Takes the result of a read from `Ready.log_reads`. Raises LocalError if it does not match the request."""

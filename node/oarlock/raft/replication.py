@@ -75,7 +75,7 @@ def _send_append(state: RaftState, peer: PeerProgress, *, with_entries: bool) ->
     """
     previous = peer.next - 1
     previous_term = state.log.term_at(previous)
-    if previous_term is None:
+    if previous_term is None or (previous == 0 and state.copies_to_new_peers):
         if stored_log.serves_from_log(state, peer, previous):
             stored_log.read_for_peer(state, peer)
         else:

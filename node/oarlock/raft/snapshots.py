@@ -30,7 +30,7 @@ def offer(state: RaftState, peer: PeerProgress) -> None:
     If the peer rejects a snapshot, the leader waits one election timeout before offering it again. An immediate retry
     would probably fail for the same reason, such as a full disk on the peer or a damaged file on the leader.
     """
-    meta = stored_log.usable_snapshot(state)
+    meta = stored_log.usable_snapshot(state, peer)
     if meta is None or peer.leaving:
         return
     if meta == peer.declined and state.within_election_timeout(peer.declined_at):

@@ -102,6 +102,7 @@ class RaftState:
 
     # The log on disk, and the delivery to the state machine (see stored_log.py)
     prefers_snapshots: bool = False
+    copies_to_new_peers: bool = False  # A peer with an empty log gets a snapshot that covers all earlier terms.
     delivered: deque[tuple[int, int]] = field(default_factory=deque)  # (last index, bytes) of each unapplied delivery
     delivered_bytes: int = 0
     reloading: LogRead | None = None  # The read that is in progress for the state machine.

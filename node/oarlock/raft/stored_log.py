@@ -18,10 +18,12 @@ from oarlock.raft.types import NOBODY, Entry, SnapshotMeta
 # -- peers ---------------------------------------------------------------------------------------------------------
 
 
-def usable_snapshot(state: RaftState) -> SnapshotMeta | None:
-    """Returns the newest snapshot, provided that a peer can continue from it with the log in memory or on disk."""
+def usable_snapshot(state: RaftState, peer: PeerProgress) -> SnapshotMeta | None:
+    """Returns the newest snapshot, provided that the peer can continue from it with the log in memory or on disk."""
     meta, log = state.snapshot, state.log
-    return meta if meta is not None and meta.index + 1 >= min(log.first_index, log.stored_from) else None
+    if meta is None or (state.copies_to_new_peers and peer.next == 1 and meta.index < state.noop_index):
+        return None
+    return meta if meta.index + 1 >= min(log.first_index, log.stored_from) else None
 
 
 def known_term(state: RaftState, peer: PeerProgress, index: int) -> int | None:
@@ -35,11 +37,13 @@ def known_term(state: RaftState, peer: PeerProgress, index: int) -> int | None:
 
 def serves_from_log(state: RaftState, peer: PeerProgress, previous: int) -> bool:
     """Returns whether the peer receives the entries after the index `previous`, rather than a snapshot."""
+    if previous == 0 and state.copies_to_new_peers:
+        return False
     if previous >= state.log.start_index:
         return True
     if _first_to_read(state, peer, previous) < state.log.stored_from:
         return False
-    meta = usable_snapshot(state)
+    meta = usable_snapshot(state, peer)
     if meta is None or meta.index <= previous:
         return True
     if previous == 0:
@@ -48,11 +52,12 @@ def serves_from_log(state: RaftState, peer: PeerProgress, previous: int) -> bool
 
 
 def needs_snapshot(state: RaftState) -> bool:
-    return usable_snapshot(state) is None and any(
+    return any(
         peer.state is not ProgressState.SNAPSHOT
         and not peer.leaving
         and state.within_election_timeout(peer.contact_at)
         and not serves_from_log(state, peer, peer.next - 1)
+        and usable_snapshot(state, peer) is None
         for peer in state.peers.values()
     )
 

@@ -260,7 +260,9 @@ class LogTail:
         core, environment = self._replica.core, self._state.environment
         logs_calls = environment.cluster_version < self._context.machine.executes_since
         core.limit_stored_log(
-            self.first_index, prefer_snapshots=logs_calls or not self._context.settings.log_tail_bytes
+            self.first_index,
+            prefer_snapshots=logs_calls or not self._context.settings.log_tail_bytes,
+            copy_to_new_peers=logs_calls and environment.class_version > 0,  # A new cluster has no calls yet.
         )
         covered = core.snapshot.index if core.snapshot is not None else self._needed_after()
         if 0 < (end := environment.legacy_calls_end) <= min(covered, core.applied_index, core.durable_index):

@@ -34,6 +34,32 @@ def test_lagging_peer_gets_the_log_unless_snapshots_are_preferred(prefer_snapsho
     assert cluster["c"].applied_index == (2 if prefer_snapshots else 22)
 
 
+@pytest.mark.parametrize("has_old_snapshot", [False, True])
+def test_only_a_new_peer_waits_for_a_snapshot_of_the_current_term(has_old_snapshot: bool) -> None:
+    cluster = with_lagging_member()
+    if has_old_snapshot:
+        cluster.take_snapshot(B)
+    cluster.propose("a")
+    cluster.settle()
+    cluster.restart(C)
+    cluster.crash(A)
+    cluster.run(1.5)
+    leader = cluster.leader() or cluster.elect("b")
+    assert leader.node_id == B
+    leader.limit_stored_log(1, copy_to_new_peers=True)
+    cluster.add("d")
+    cluster.change("b", "abc", learners="d")
+    cluster.run(0.5)
+    assert cluster["c"].applied_index == leader.applied_index
+    assert (cluster["d"].last_index, cluster.nodes[node_id("d")].fetching, leader.needs_snapshot) == (0, None, True)
+    cluster.take_snapshot(B)
+    cluster.run(0.3)
+    cluster.finish_fetch(node_id("d"))
+    cluster.propose("b")
+    cluster.run(0.5)
+    assert cluster["d"].applied_index == leader.applied_index
+
+
 def test_empty_peer_gets_the_snapshot_and_continues_from_disk_after_its_deletion() -> None:
     cluster = with_lagging_member()
     meta = cluster.take_snapshot(A)
