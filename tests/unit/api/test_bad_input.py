@@ -56,6 +56,7 @@ CLIENT = [
     ("DELETE", "/v1/kv?prefixes=a", {}, b"", 400, "unknown_parameter"),
     ("DELETE", "/v1/kv?prefix=", {}, b"", 400, "empty_key"),
     ("DELETE", "/v1/kv?prefix=&all=", {}, b"", 400, "invalid_argument"),
+    ("DELETE", "/v1/kv?prefix=a&all=7", {}, b"", 400, "invalid_argument"),
     ("DELETE", "/v1/kv?all", {}, b"", 400, "invalid_argument"),
     ("DELETE", "/v1/kv?prefix=a", {"if-match": '"1"'}, b"", 400, "invalid_argument"),
     ("PUT", "/v1/kv/a?ttl=5", {}, b"", 400, "unknown_parameter"),

@@ -159,7 +159,7 @@ class KeyRoutes:
     async def delete_prefix(self, request: Request) -> Response:
         parameters = request.query
         prefix = checked_prefix(parameters.get("prefix", b""), self._limits)
-        if not prefix and not explicit_flag(parameters, "all"):
+        if not (explicit_flag(parameters, "all") or prefix):
             raise bad_request("this request would delete every key; specify a prefix, or add all=true", "empty_key")
         result = await self._keys.delete_prefix(request.headers.write_context(), prefix)
         return json_response(DeleteResponse(result.deleted, result.revision), result.revision)
