@@ -11,7 +11,6 @@ import pathlib
 import time
 from collections import Counter
 from collections.abc import AsyncIterator
-from functools import partial
 
 import httpx
 import pytest
@@ -22,9 +21,8 @@ from oarlock.api.limits import Limits
 from oarlock.api.server import Listeners, Servers, bind
 from oarlock.kv import KvMachine
 from oarlock.machine import idempotency
-from oarlock.runtime import driver
 from oarlock.runtime.node import Node
-from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.settings import NodeSettings, Tuning
 
 MIB = 1 << 20
 VALUE = b"x" * MIB
@@ -196,13 +194,13 @@ async def test_unfinished_request_bodies_share_one_memory_limit(tmp_path: pathli
 
 
 @contextlib.asynccontextmanager
-async def in_this_process(made: ProcessCluster, name: str) -> AsyncIterator[Node]:
+async def in_this_process(made: ProcessCluster, name: str, **tuning: int) -> AsyncIterator[Node]:
     """A member whose bounds a test can lower, alone in a new cluster; it listens as the others do."""
     member = made.members[name] = MemberProcess(name, made.root, made.token_file)  # which is not started
     member.log.touch()
     timing = {"election_timeout_seconds": ELECTION_MS / 1000, "heartbeat_seconds": 0.1}
     urls = {"peer_url": member.peer_url, "client_url": member.client_url}
-    settings = NodeSettings(name, member.directory, **urls, token=made.token, **timing)
+    settings = NodeSettings(name, member.directory, **urls, token=made.token, **timing, tuning=Tuning(**tuning))
     failures: list[str] = []
     node = await Node.start(settings, KvMachine(), failures.append)
     listeners = Listeners(*(bind(member.host, port) for port in member.ports))
@@ -232,16 +230,13 @@ def refused(response: httpx.Response, code: str) -> bool:
 
 @pytest.mark.long
 @pytest.mark.alone
-async def test_waiting_reads_beyond_the_limit_are_rejected_with_429(
-    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_waiting_reads_beyond_the_limit_are_rejected_with_429(tmp_path: pathlib.Path) -> None:
     """At a leader whose other voter does not answer: nobody confirms a read. Stale ones and probes go on."""
-    monkeypatch.setattr(driver, "ReplicaLimits", partial(driver.ReplicaLimits, waiting_reads=MAX_READS))
     made = ProcessCluster(tmp_path, ["--election-timeout-ms", str(ELECTION_MS), "--heartbeat-ms", "100"])
     limits = httpx.Limits(max_connections=4 * MAX_READS)
     client = httpx.AsyncClient(limits=limits, timeout=PATIENCE_SECONDS, trust_env=False)
     try:
-        async with client, in_this_process(made, "a") as node:
+        async with client, in_this_process(made, "a", waiting_reads=MAX_READS) as node:
             made.add("b")
             await made.reconfigure("a", "b")
             url, term = f"{made.members['a'].client_url}/v1/kv/key", node.term
