@@ -159,7 +159,8 @@ class KeyRoutes:
     async def delete_prefix(self, request: Request) -> Response:
         parameters = request.query
         prefix = checked_prefix(parameters.get("prefix", b""), self._limits)
-        if not (explicit_flag(parameters, "all") or prefix):
+        is_confirmed = explicit_flag(parameters, "all")  # An invalid value is an error even beside a prefix.
+        if not prefix and not is_confirmed:
             raise bad_request("this request would delete every key; specify a prefix, or add all=true", "empty_key")
         result = await self._keys.delete_prefix(request.headers.write_context(), prefix)
         return json_response(DeleteResponse(result.deleted, result.revision), result.revision)
