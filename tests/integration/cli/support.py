@@ -59,9 +59,10 @@ def running(root: pathlib.Path, count: int) -> Iterator[list[MemberProcess]]:
 
 
 def wait_for_startup(member: MemberProcess) -> None:
+    """Waits until the member has read its data directory. The startup probe succeeds before that."""
     wait_until(
-        lambda: httpx.get(f"{member.ops_url}/healthz/startup", trust_env=False).status_code == 200,
-        lambda: f"{member.name} does not respond: {member.log.read_text()[-2000:]}",
+        lambda: not httpx.get(f"{member.ops_url}/healthz/ready", trust_env=False).text.startswith("Replaying"),
+        lambda: f"{member.name} has not started: {member.log.read_text()[-2000:]}",
         seconds=PATIENCE_SECONDS,
         ignore=(httpx.HTTPError,),
     )
