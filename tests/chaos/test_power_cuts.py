@@ -13,7 +13,6 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 
-import httpx
 import pytest
 from tests.chaos.bit_flips import damage_value
 from tests.chaos.disks import disks
@@ -47,9 +46,11 @@ async def stopped(member: ChaosMember) -> None:
 
 
 async def send(t: Trial, method: str, url: str) -> None:
-    """Sends a request to a member that may stop before it responds."""
-    with contextlib.suppress(httpx.ReadTimeout):
-        await t.cluster.http.request(method, url, timeout=httpx.Timeout(SECONDS, read=1))
+    """Keeps a request open until the victim has stopped. A member drops a request whose client has already left."""
+    async with asyncio.TaskGroup() as group:
+        request = group.create_task(t.cluster.http.request(method, url, timeout=None))
+        await stopped(t.member(VICTIM))
+        request.cancel()
 
 
 async def checkpoint(t: Trial, arm: Arm) -> None:
