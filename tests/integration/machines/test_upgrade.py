@@ -277,8 +277,14 @@ async def test_diverged_cluster_keeps_its_states_until_the_user_chooses_one(
             for name in others:
                 running.members.pop(name).kill()
         else:
-            for name in (*others, leader):
-                await update(running, name, CURRENT, machine("Drift", "buggy_machines_fixed.py"))
+            fixed = machine("Drift", "buggy_machines_fixed.py")
+            for name in others:
+                await update(running, name, CURRENT, fixed)
+            # A member that returned before the others' snapshots would keep its state, and be reported as Corrupt.
+            assert await asyncio.to_thread(running.members[leader].stop) == 0
+            for name in others:
+                await logged(running.members[name], "old_calls_retired")
+            await update(running, leader, CURRENT, fixed)
         await everywhere(running, "cluster_version", LATEST_VERSION)
         await everywhere(running, "reason", "")
         (chosen,) = set((await numbers()).values())
