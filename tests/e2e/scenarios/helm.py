@@ -20,7 +20,7 @@ ELSEWHERE = "helm-elsewhere"  # a second namespace for the operator
 TAKE_OVER = ("--take-ownership", "--force-conflicts")  # kubectl holds the fields that it once applied
 WITH_THE_VOLUMES = ("Secret/db-authority", "Secret/db-certificate")  # These live as long as the volumes.
 GONE_SECONDS = 60.0
-ROLL_SECONDS = 240.0
+ROLL_SECONDS = 5 * (30.0 + 40.0)  # Each member restarts, and must then stay Ready for the default minReadySeconds.
 
 
 class Helm(rendering.Helm):
