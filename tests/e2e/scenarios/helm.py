@@ -20,7 +20,7 @@ ELSEWHERE = "helm-elsewhere"  # a second namespace for the operator
 TAKE_OVER = ("--take-ownership", "--force-conflicts")  # kubectl holds the fields that it once applied
 WITH_THE_VOLUMES = ("Secret/db-authority", "Secret/db-certificate")  # These live as long as the volumes.
 GONE_SECONDS = 60.0
-ROLL_SECONDS = 5 * (30.0 + 40.0)  # Each member restarts, and must then stay Ready for the default minReadySeconds.
+ROLL_SECONDS = 420.0  # With the default dnsCacheSeconds and minReadySeconds, five young members need about 290 s.
 
 
 class Helm(rendering.Helm):
@@ -102,6 +102,7 @@ def test_a_cluster_is_installed_and_tested(by_helm: Helm, db: RaftCluster) -> No
     assert get(db, "greeting") == "hello"
 
 
+@pytest.mark.timeout(600)
 def test_upgrade_after_kubectl_scale_changes_the_version_and_keeps_the_replicas(by_helm: Helm, db: RaftCluster) -> None:
     db.scale(5)
     db.wait_members(5, 120)
