@@ -68,8 +68,9 @@ async def test_helm_waits_for_the_rollout_and_rolls_a_failed_one_back(
     operator = sim.reconciler()
 
     async def reconcile_generation() -> None:
-        stored = await real.kube.get(names.API_VERSION, names.KIND, real.namespace, NAME)
-        assert stored is not None
+        # The operator would write these defaults only to the simulated object, whose generation would then differ.
+        defaults = manifest(real, names.API_VERSION, names.KIND, NAME, spec={"tls": {}, "auth": {}})
+        stored = await real.kube.apply(defaults, manager=names.DEFAULTS_MANAGER)
         history.append(stored)
         sim.objects[CLUSTER]["spec"] = stored["spec"]
         sim.objects[CLUSTER]["metadata"]["generation"] = stored["metadata"]["generation"]
