@@ -38,11 +38,13 @@ def namespace(server: ApiServer) -> str:
 
 def test_the_api_server_knows_every_field_that_the_manual_changes(shell: Shell, namespace: str) -> None:
     """A dry run of the commands that the long scenario operations_manual.py executes."""
+    status = json.dumps({"status": {"security": {"tls": {"mode": "Required"}, "auth": {"enabled": True}}}})
+    shell.check(f"kubectl patch raft/three -n {namespace} --subresource=status --type=merge -p '{status}'")
     typed = [change for blocks in SECTIONS.values() for block in blocks for change in CHANGES.findall(block)]
     assert len(typed) > 5, "the reader is blind"
     for change in typed:
         values = {"NODE-ID": "three-2-0123456789abcdef", "VERSION": "0.3.1", "IMAGE": "localhost/oarlock/node:0.3.0"}
-        command = filled(change, values).partition("  #")[0]
+        command = filled(change, values).partition("  #")[0].replace("$(kubectl", f"$(kubectl -n {namespace}")
         done = shell.run(f"now=x image=x; {command} -n {namespace} --dry-run=server")
         assert (done.returncode, done.stderr) == (0, ""), change
 

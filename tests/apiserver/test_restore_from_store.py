@@ -35,8 +35,9 @@ from oarlock_operator.backups.worker import listing
 from oarlock_operator.backups.worker.stores import open_store
 from oarlock_operator.controller import act, observe
 from oarlock_operator.diagnosis.diagnose import diagnose
-from oarlock_operator.planner.children import plan_children
+from oarlock_operator.planner.children import TakeFields, plan_children
 from oarlock_operator.planner.saved_field_managers import build_managers_patch
+from oarlock_operator.planner.secure_defaults import WriteDefaults
 from oarlock_operator.state.observed import ObservedState
 
 pytestmark = pytest.mark.long
@@ -248,8 +249,11 @@ async def test_operator_reinstates_the_field_managers_after_an_interrupted_resto
     site.shell.check(advice)
     await until(lambda: "restore" in site.items(names.PLURAL)[0].get("status", {}))
 
-    world = ObservedState(observe.parse_cluster(site.items(names.PLURAL)[0]), default_image="a:1")
-    await act.perform_child_step(plan_children(world, diagnose(world))[0], world, real.kube)
+    for expected in (WriteDefaults, TakeFields):
+        world = ObservedState(observe.parse_cluster(site.items(names.PLURAL)[0]), default_image="a:1")
+        step = plan_children(world, diagnose(world))[0]
+        assert isinstance(step, expected)
+        await act.perform_child_step(step, world, real.kube)
     assert_values_can_be_removed(site, "helm")
     assert "bootstrap" in site.items(names.PLURAL)[0]["spec"], "an upgrade must not cancel a running restore"
 
