@@ -29,7 +29,7 @@ def create(server: ApiServer, manifest: Manifest, plural: str) -> None:
 async def converge(kube: Kube, namespace: str, **spec: object) -> None:
     meta = {"name": "db", "namespace": namespace}
     made = await kube.create({"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": spec})
-    for _ in range(5):
+    for _ in range(10):
         world = await observe.read_objects(kube, namespace, "db", made["metadata"]["uid"])
         assert world is not None
         world = replace(world, default_image="oarlock/node:test")
