@@ -181,6 +181,12 @@ def keys_of(trees: Trees, lease: int, limit: int, after: bytes = b"") -> list[by
     return [unescape(entry[_NUMBER_BYTES:]) for entry, _ in islice(records, limit)]
 
 
+def tokens_of(trees: Trees, lease: int, limit: int) -> dict[bytes, int]:
+    """Returns the lease's first `limit` keys, each with the result of `token_of`, from a single scan."""
+    records = islice(ATTACHED_KEYS.scan(trees, prefix=pack(lease)), limit)
+    return {unescape(entry[_NUMBER_BYTES:]): unpack(content[DIGEST_BYTES:]) for entry, content in records}
+
+
 def token_of(trees: Trees, lease: int, key: bytes) -> int:
     """Returns the fencing token of `key`, which is attached to `lease`, or 0 if the key is not in a lock's queue."""
     return unpack((ATTACHED_KEYS.get(trees, pack(lease) + escape(key)) or b"")[DIGEST_BYTES:])

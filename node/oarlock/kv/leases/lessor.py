@@ -199,9 +199,9 @@ class Lessor:
         self, payload: bytes, trees: Trees, now: float, permissions: Permissions | None = None, *, behind: bool = False
     ) -> Result | None:
         request = _decoder.decode(payload)
-        lease, name = request.lease, b""
+        lease, name, token = request.lease, b"", 0
         if isinstance(request, Renew) and request.name:
-            name = request.name
+            name, token = request.name, request.token
             holder = next(iter(queue_of(trees, name)), None)
             if holder is None or holder.token != request.token:
                 return None if behind else Result(Status.STALE_FENCE, 0)
@@ -219,7 +219,7 @@ class Lessor:
             return None
         if behind and self._backlog.may_end(trees, lease, record):
             return None
-        if behind and name and self._backlog.may_remove(trees, lease, queue_key(name, lease)):
+        if behind and name and self._backlog.may_remove(lease, queue_key(name, lease), token):
             return None
         remaining_ms = self._backlog.remaining_ms(lease, record)
         if isinstance(request, TimeLeft):

@@ -43,7 +43,7 @@ from oarlock.kv.commands import (
     queue_key,
 )
 from oarlock.kv.key_ranges import ONE_KEY, covering_prefix
-from oarlock.kv.leases.leases import LeaseRecord, keys_of, token_of
+from oarlock.kv.leases.leases import LeaseRecord, tokens_of
 from oarlock.machine import Trees
 
 MAX_KEYS: Final = 16  # `may_end` searches at most this many keys of a lease for a key that will survive the backlog.
@@ -106,16 +106,19 @@ class LeaseBacklog:
             return True
         if not record.single_key:
             return False
-        keys = keys_of(trees, lease, MAX_KEYS)
-        if any(self._differs((SubjectKind.HOLD, token_of(trees, lease, key)), record.ttl_ms) for key in keys):
+        tokens = tokens_of(trees, lease, MAX_KEYS)
+        if any(self._differs((SubjectKind.HOLD, token), record.ttl_ms) for token in tokens.values()):
             return True
-        return all(self.may_remove(trees, lease, key) for key in keys)
+        return all(self.may_remove(lease, key, token) for key, token in tokens.items())
 
-    def may_remove(self, trees: Trees, lease: int, key: bytes) -> bool:
-        """Returns True if a pending command may delete the key or detach it from the lease."""
+    def may_remove(self, lease: int, key: bytes, token: int) -> bool:
+        """Returns True if a pending command may delete the key or detach it from the lease.
+
+        `token` is the key's fencing token, or 0 if the key is not in a lock's queue.
+        """
         return (
             self._differs((SubjectKind.WRITE, key), lease)
-            or (SubjectKind.LEAVE, token_of(trees, lease, key)) in self._values
+            or (SubjectKind.LEAVE, token) in self._values
             or any((SubjectKind.PREFIX, key[:length]) in self._values for length in self._prefix_lengths)
         )
 
