@@ -1,7 +1,6 @@
 """Reaches the limits of locks and elections, and of the time for which a request may wait."""
 
 import asyncio
-import time
 from collections import Counter
 from functools import partial
 
@@ -21,7 +20,7 @@ LOCK, UNLOCK, GRANT = "/v3lockpb.Lock/Lock", "/v3lockpb.Lock/Unlock", "/etcdserv
 CAMPAIGN = "/v3electionpb.Election/Campaign"
 WAITERS = "oarlock_lock_waiters"
 NAME_BYTES, OWNER_BYTES, WEEK_SECONDS, KEY_WAIT_SECONDS = 1519, 1024, 7 * 86_400, 300
-ON_ONE_LOCK, ON_ONE_MEMBER, STEP = 3000, 3500, 100
+ON_ONE_LOCK, ON_ONE_MEMBER, STEP = 3000, 3500, 50
 NAME = "n" * NAME_BYTES
 
 
@@ -173,12 +172,11 @@ async def test_member_rejects_further_waiters() -> None:
                 assert await has_waiters(cluster, 3 * ON_ONE_MEMBER)
 
                 await grant(client, range(ON_ONE_MEMBER + 1, ON_ONE_MEMBER + 2))
-                started_at = time.monotonic()
-                rejected = await (await cluster.connect(member=with_http)).request(*request)
-                (call,) = (await start_locks(client, b"job", range(ON_ONE_MEMBER + 1, ON_ONE_MEMBER + 2))).values()
-                assert error_of(rejected) == (429, "overloaded")
-                assert (await client.closed(call)).code is Code.RESOURCE_EXHAUSTED
-                assert time.monotonic() - started_at < 5
+                async with asyncio.timeout(5):  # A request that is accepted would wait for the lock.
+                    rejected = await (await cluster.connect(member=with_http)).request(*request)
+                    (call,) = (await start_locks(client, b"job", range(ON_ONE_MEMBER + 1, ON_ONE_MEMBER + 2))).values()
+                    assert error_of(rejected) == (429, "overloaded")
+                    assert (await client.closed(call)).code is Code.RESOURCE_EXHAUSTED
                 assert f"{ON_ONE_MEMBER:,} waiters" in rejected.problem["detail"]
                 assert f"{ON_ONE_MEMBER:,} waiters" in call.text
 
