@@ -21,7 +21,7 @@ from oarlock.machine import Command, Result, Status, execution
 from oarlock.machine.auth.tokens import RevokeToken, SwitchAuth
 from oarlock.machine.command import MEMBER
 from oarlock.raft import election
-from oarlock.runtime.custom.commands import coordinator
+from oarlock.runtime.custom.commands import coordinator, tickets
 from oarlock.runtime.node import Node
 from oarlock.typed import TypedMachine, parts
 from oarlock.typed.call_encoding import submitted_call
@@ -162,6 +162,31 @@ def test_an_idle_cluster_without_timers_writes_nothing(chain: ChainCluster, monk
     chain.cluster.sleep(12)
     assert waiting.json["code"] == "not_yet"
     assert chain.last_index == before
+
+
+@pytest.fixture
+def waiters(chain: ChainCluster, monkeypatch: pytest.MonkeyPatch) -> list[Call]:
+    """Returns 20 commands that wait on the first follower, which resubmits only two at a time."""
+    monkeypatch.setattr(tickets, "MAX_RESUBMITTED", 2)
+    follower, target = chain.cluster.followers[0], "/v1/commands/take?wait_seconds=100"
+    calls = [chain.cluster.send(follower, "POST", target, {"mark": f"take {number}"}) for number in range(20)]
+    chain.cluster.sleep(1)
+    return calls
+
+
+def test_all_waiting_commands_get_their_turn_under_a_new_leader(chain: ChainCluster, waiters: list[Call]) -> None:
+    chain.cluster.transfer(chain.cluster.followers[1])
+    chain.cluster.sleep(1)
+    assert len(chain.cluster.leader.node.driver.execution._pipeline.executor.waits) == len(waiters)
+    for number in range(1, len(waiters) + 1):
+        chain.do("put", f"put {number}")
+        chain.cluster.until(lambda done=number: sum(call.status == 200 for call in waiters) == done, 1)
+
+
+def test_a_member_without_a_leader_ends_all_waits_soon(chain: ChainCluster, waiters: list[Call]) -> None:
+    chain.cluster.isolate(chain.cluster.followers[0])
+    chain.cluster.until(lambda: all(waiter.status for waiter in waiters), 15)
+    assert {(waiter.json["code"], waiter.json["outcome"]) for waiter in waiters} == {("no_leader", "not_applied")}
 
 
 def test_checkpoints_limit_how_late_a_timer_fires_after_all_members_restart(

@@ -17,6 +17,7 @@ from oarlock.machine.interface import Trees
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.runtime.custom.commands.coordinator import ExecutionCoordinator
 from oarlock.runtime.custom.queries.jobs import Group, Outcome, QueryJob
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.service.auth import with_current_permissions
 from oarlock.service.consensus import Consensus
@@ -119,10 +120,15 @@ class MachineCalls:
                     is_parked = False
                     return result, order
                 order = decode_failure(result.body).index
+                tickets.park(ticket)
                 self._check_may_wait()
                 if not await sleep(wakeup, wake_at) and remaining_seconds < MAX_WAIT_SECONDS:
                     break
                 self._check_may_wait()
+        except RequestError as error:
+            if error.code == "no_leader":
+                tickets.wake_rest()
+            raise
         finally:
             tickets.close(ticket, known_to_leader=is_parked)
         return await attempt(None), order

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from oarlock.machine.execution import ALL_TICKETS, NEVER_MS, Ticket
-from oarlock.runtime.custom.commands.tickets import MAX_WOKEN, Tickets
+from oarlock.runtime.custom.commands.tickets import MAX_RESUBMITTED, MAX_WOKEN, Tickets
 from oarlock.typed.execution import wait_list
 from oarlock.typed.execution.wait_list import CLOCK_MS, RETURN_MS, SWEEP_MS, Waiter, WaitList
 from oarlock.typed.rows.reads import SMALL_READ_SET_BYTES, SPAN_BYTES, RecordingRows, size_of_spans
@@ -151,3 +151,24 @@ async def test_a_member_resubmits_many_commands_over_several_iterations():
     tickets.wake_all()
     assert sum(wakeup.done() for wakeup in wakeups) == MAX_WOKEN
     await asyncio.wait_for(asyncio.gather(*wakeups), 10)
+
+
+async def test_a_member_resubmits_a_further_command_only_when_an_attempt_has_ended():
+    tickets = Tickets(asyncio.get_running_loop(), 1, lambda number: None)
+    numbers = [tickets.open() for _ in range(MAX_RESUBMITTED + 3)]
+    *_, first, second, third = wakeups = [tickets.renew(number) for number in numbers]
+
+    async def further_turns():
+        for _ in numbers:
+            await asyncio.sleep(0)
+        return [first.done(), second.done(), third.done()]
+
+    tickets.wake_all()
+    assert (await further_turns(), all(wakeup.done() for wakeup in wakeups[:-3])) == ([False, False, False], True)
+    tickets.renew(numbers[0])
+    tickets.park(numbers[0])
+    assert await further_turns() == [True, False, False]
+    tickets.close(numbers[1], known_to_leader=False)
+    assert await further_turns() == [True, True, False]
+    tickets.wake_rest()
+    assert await further_turns() == [True, True, True]
