@@ -59,5 +59,7 @@ def test_budget_lends_memory_to_the_capacity(limit_mib, budget_mib, used_mib, le
     capacity = Capacity(budget, capacity_for(limit_mib * MIB))
     capacity.add("a", used_mib * MIB)
     assert budget.limit_bytes // MIB == left_mib
-    capacity.add("a", -used_mib * MIB)
+    capacity.add("a", -used_mib * MIB // 4)
+    assert budget.limit_bytes // MIB == left_mib, "the remaining connections keep the freed memory from being reused"
+    capacity.add("a", -used_mib * MIB * 3 // 4)
     assert budget.limit_bytes == budget_mib * MIB

@@ -7,6 +7,8 @@ connection, which is its certificate's name or its address, because a connection
 Invariants:
 * A caller that uses up the capacity leaves a reserve, of which its own light connections get only half.
 * The budget for requests shrinks while much of the capacity is in use, so that both fit into the member's memory.
+* The budget grows again only when few connections remain. Python frees small objects' memory in blocks of 1 MiB, and
+  each remaining connection keeps such blocks, which the buffers of requests cannot use.
 """
 
 from collections import Counter
@@ -22,6 +24,7 @@ OPEN_CALL_BYTES: Final = 10 << 10  # the part of a waiting call or a stream that
 WATCH_BYTES: Final = 800
 LIGHT_CALLER_BYTES: Final = 1 << 20
 RESERVE_PARTS: Final = 8  # The reserve adds an eighth to the capacity.
+IDLE_PARTS: Final = 16  # The budget gets its memory back when at most a sixteenth of the capacity is in use.
 
 
 class CapacitySizes(NamedTuple):
@@ -58,8 +61,9 @@ class Capacity:
         if not self._callers[name]:
             del self._callers[name]
         borrowed_bytes = min(max(0, self.used_bytes - self._own_bytes), self._max_borrowed_bytes)
-        self._budget.limit_bytes -= borrowed_bytes - self._borrowed_bytes
-        self._borrowed_bytes = borrowed_bytes
+        if borrowed_bytes > self._borrowed_bytes or self.used_bytes <= self.limit_bytes // IDLE_PARTS:
+            self._budget.limit_bytes -= borrowed_bytes - self._borrowed_bytes
+            self._borrowed_bytes = borrowed_bytes
 
     def describe_limit(self) -> str:
         """Returns the beginning of the error message for a lack of capacity."""
