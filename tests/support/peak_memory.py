@@ -11,11 +11,17 @@ from typing import Any
 SAMPLE_SECONDS = 0.01
 
 
+def own_anonymous_kib(pid: int) -> int:
+    """Returns the memory of a process, or 0 if the process has exited."""
+    with suppress(FileNotFoundError, ProcessLookupError):
+        return sum(map(int, re.findall(r"RssAnon:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())))
+    return 0
+
+
 def anonymous_kib(pid: int) -> int:
     """Returns the memory of a process and its descendants, or 0 if the process has exited."""
-    total = 0
+    total = own_anonymous_kib(pid)
     with suppress(FileNotFoundError, ProcessLookupError):
-        total = sum(map(int, re.findall(r"RssAnon:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())))
         for children in Path(f"/proc/{pid}/task").glob("*/children"):
             total += sum(anonymous_kib(int(child)) for child in children.read_text().split())
     return total
@@ -23,6 +29,7 @@ def anonymous_kib(pid: int) -> int:
 
 class MeasuredProcess(subprocess.Popen[bytes]):
     peak_mib = 0
+    own_peak_mib = 0  # without the descendants
 
 
 @contextmanager
@@ -36,6 +43,7 @@ def measured(command: list[str], **options: Any) -> Iterator[MeasuredProcess]:
             # Between its fork and its exec, a child reports its parent's memory, so a peak must last for two samples.
             samples = [samples[1], anonymous_kib(process.pid)]
             process.peak_mib = max(process.peak_mib, min(samples) >> 10)
+            process.own_peak_mib = max(process.own_peak_mib, own_anonymous_kib(process.pid) >> 10)
 
     with MeasuredProcess(command, **options) as process:
         sampler = threading.Thread(target=sample)

@@ -44,9 +44,9 @@ class Shell:
 
 
 @contextmanager
-def running(root: pathlib.Path, count: int) -> Iterator[list[MemberProcess]]:
+def running(root: pathlib.Path, count: int, *options: str) -> Iterator[list[MemberProcess]]:
     (root / "token").write_text(f"{TOKEN}\n")
-    members = [MemberProcess(f"m{i + 1}", root, root / "token") for i in range(count)]
+    members = [MemberProcess(f"m{i + 1}", root, root / "token", list(options)) for i in range(count)]
     try:
         for member in members:
             member.start()

@@ -14,7 +14,7 @@ from pathlib import Path
 import httpx
 import pytest
 from tests.integration.cli.support import Shell, running
-from tests.support.peak_memory import measured
+from tests.support.peak_memory import MeasuredProcess, measured
 from tests.support.process_cluster import OARLOCK, OPEN_BOOTSTRAP, free_ports
 from tests.support.waiting import wait_until
 
@@ -23,6 +23,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(900), pytest.mark.skipif(sys
 DATA_BYTES = 300_000_000
 LIMIT_MIB = 150
 NOISE_MIB = 32  # A peak depends on how many buffers happen to exist at the same time.
+LONG_HISTORY = ("--keep-history-seconds", "1h")  # On a slow host, a test takes longer than the default of 5 minutes.
 
 
 def write_keys(http: httpx.Client, count: int, value_bytes: int, seed: int) -> int:
@@ -44,6 +45,7 @@ class Programs:
     def __init__(self, root: Path, environment: dict[str, str]) -> None:
         self._environment = {**environment, "TMPDIR": str(root)}
         self.peaks: dict[str, int] = {}
+        self.own_peaks: dict[str, int] = {}
 
     def count_lines(self, line: str, stop_after: int | None = None) -> int:
         with measured([*OARLOCK, *line.split()], env=self._environment, stdout=subprocess.PIPE) as process:
@@ -52,7 +54,7 @@ class Programs:
             while count != stop_after and (piece := process.stdout.read1()):
                 count += piece.count(b"\n")
             assert stop_after is not None or process.wait() == 0, line
-        self._record(line, process.peak_mib)
+        self._record(line, process)
         return count
 
     @contextmanager
@@ -74,17 +76,20 @@ class Programs:
             catch_up()
             yield
             catch_up()
-        self._record("archive run", process.peak_mib)
+        self._record("archive run", process)
 
-    def _record(self, line: str, peak_mib: int) -> None:
-        print(f"{peak_mib} MiB: oarlock {line} at {datetime.now(UTC):%X}", flush=True)
-        self.peaks[line] = peak_mib
+    def _record(self, line: str, process: MeasuredProcess) -> None:
+        peak, own_peak = self.peaks[line], self.own_peaks[line] = process.peak_mib, process.own_peak_mib
+        print(f"{peak} MiB ({own_peak} without children): oarlock {line} at {datetime.now(UTC):%X}", flush=True)
 
 
 @contextmanager
 def empty_store(root: Path) -> Iterator[tuple[httpx.Client, Programs]]:
     root.mkdir(exist_ok=True)
-    with running(root, 1) as members, httpx.Client(base_url=members[0].client_url, trust_env=False, timeout=60) as http:
+    with (
+        running(root, 1, *LONG_HISTORY) as members,
+        httpx.Client(base_url=members[0].client_url, trust_env=False, timeout=60) as http,
+    ):
         shell = Shell(root, members)
         shell(*OPEN_BOOTSTRAP)
         yield http, Programs(root, shell.environment)
@@ -119,7 +124,7 @@ def test_programs_that_stream_need_constant_memory(tmp_path: Path, value_bytes: 
     assert above_the_limit(programs.peaks) == {}
 
 
-def peaks_with(root: Path, data_bytes: int) -> dict[str, int]:
+def own_peaks_with(root: Path, data_bytes: int) -> dict[str, int]:
     count = data_bytes // 100_000
     with empty_store(root) as (http, programs):
         with programs.archiving(root / "archive"):
@@ -128,11 +133,14 @@ def peaks_with(root: Path, data_bytes: int) -> dict[str, int]:
         assert programs.count_lines("diff --all --revision 0") == count
         programs.count_lines("undo --all --revision 0 --yes")
         assert http.get("/v1/kv?limit=1&keys_only").json()["items"] == []
-    return programs.peaks
+    assert above_the_limit(programs.peaks) == {}
+    return programs.own_peaks
 
 
 def test_3_gb_need_no_more_memory_than_300_mb(tmp_path: Path) -> None:
-    """This test needs about 20 GB of disk space."""
-    small, large = peaks_with(tmp_path / "small", DATA_BYTES), peaks_with(tmp_path / "large", 10 * DATA_BYTES)
-    assert above_the_limit(small) == above_the_limit(large) == {}
+    """This test needs about 20 GB of disk space.
+
+    The archiver's child process counts only toward the limit, because it is chance whether their peaks coincide.
+    """
+    small, large = own_peaks_with(tmp_path / "small", DATA_BYTES), own_peaks_with(tmp_path / "large", 10 * DATA_BYTES)
     assert {line: (small[line], peak) for line, peak in large.items() if peak > small[line] + NOISE_MIB} == {}
