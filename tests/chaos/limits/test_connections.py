@@ -352,9 +352,10 @@ async def test_most_waiting_reads(memory_bytes: int) -> None:
         assert (await clients[0].complete(PUT, message(KEY))).code is Code.OK
         paused_at = time.monotonic()
         pause(leader)
-        for client, count in ((clients.pop(), abandoned // 2), (clients.pop(), abandoned - abandoned // 2)):
-            await start_calls(client, RANGE, [KEY] * count)
-            await cluster.until(CALLS, count)
+        for before, after in ((0, abandoned // 2), (abandoned // 2, abandoned)):
+            client = clients.pop()
+            await start_calls(client, RANGE, [KEY] * (after - before))
+            await cluster.until("oarlock_reads_waiting", after, limit)  # A call is open before its read starts.
             client.socket.close()
             await cluster.until(CALLS, 0)
         calls = [await start_calls(client, RANGE, [KEY] * connected) for client in clients]
