@@ -140,7 +140,7 @@ def own_peaks_with(root: Path, data_bytes: int) -> dict[str, int]:
 def test_3_gb_need_no_more_memory_than_300_mb(tmp_path: Path) -> None:
     """This test needs about 20 GB of disk space.
 
-    The archiver's child process counts only toward the limit, because it is chance whether their peaks coincide.
+    The comparison ignores the archiver's child process, which runs at varying times. LIMIT_MIB includes it.
     """
     small, large = own_peaks_with(tmp_path / "small", DATA_BYTES), own_peaks_with(tmp_path / "large", 10 * DATA_BYTES)
     assert {line: (small[line], peak) for line, peak in large.items() if peak > small[line] + NOISE_MIB} == {}
