@@ -2,7 +2,7 @@
 
 * A result applies to the content of the sources, so it stays valid in another clone and after unrelated commits.
 * A scenario runs only once on the same sources, because a repetition could hide a failure.
-* A result lists the failed attempts that directly preceded it, so a pass after several attempts is visible.
+* A result lists all failed attempts that preceded it, so a pass after several attempts is visible.
 * A part has passed only if each of its scenarios has a result, and all of them have passed.
 """
 
@@ -18,7 +18,7 @@ Result = dict[str, Any]
 """A scenario returns `passed`, `seconds`, `counts`, and perhaps `failure`, `pauses`, `survivors` or `permissions`.
 
 A stored result also has the hash of its `sources`, and `commits`, which maps each tested commit to the time of its run.
-If earlier attempts have failed since the previous pass, `failed_attempts` lists their commits, oldest first.
+If earlier attempts have failed, `failed_attempts` lists their commits, oldest first.
 `failure_messages` then has the `failure` of each of those commits.
 """
 
@@ -44,9 +44,11 @@ def is_due(result: Result | None, sources: str, *, fixed: bool) -> bool:
 
 
 def with_failed_attempts(result: Result, previous: Result | None) -> Result:
-    """Returns `result` with the failures of the stored result that it replaces, unless that result was a pass."""
-    if previous is None or previous["passed"]:
+    """Returns `result` with the failures of the stored result that it replaces, even if that result was a pass."""
+    if previous is None:
         return result
+    if previous["passed"]:
+        return {**result, **{key: previous[key] for key in ("failed_attempts", "failure_messages") if key in previous}}
     commits = previous["commits"]  # A group of mutants has several commits if only its survivors were repeated.
     commit = max(commits, key=commits.get)
     messages = {**previous.get("failure_messages", {}), commit: previous.get("failure", "")}
@@ -63,8 +65,9 @@ def summarize(
         notes.append(f"no result for {len(missing)} of {len(names)} scenarios")
     for name, result in sorted(results.items()):
         if attempts := result.get("failed_attempts"):
-            verb = "passed" if result["passed"] else "failed"
-            notes.append(f'"{name}" {verb} on attempt {len(attempts) + 1}')
+            verb = "passed" if result["passed"] else "failed again"
+            noun = "attempt" if len(attempts) == 1 else "attempts"
+            notes.append(f'"{name}" {verb} after {len(attempts)} failed {noun}')
     if failed := [*(name for name, result in results.items() if not result["passed"]), *failed_checks]:
         notes.append("failed: " + ", ".join(f'"{name}"' for name in failed))
     outcome = "failed" if failed else "incomplete" if missing else "passed"

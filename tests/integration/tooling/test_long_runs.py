@@ -88,29 +88,35 @@ def test_row_shows_the_oldest_commit_of_the_current_results(project: Project) ->
     project.run(failing="b")
     fix = project.change_source("fix")
     assert project.run("--fixed") == ("b", "passed")
-    assert (row().commit, row().figures) == (project.first, '3 minutes; "b" passed on attempt 2')
+    assert (row().commit, row().figures) == (project.first, '3 minutes; "b" passed after 1 failed attempt')
     assert project.run("--only=b; c") == ("c", "passed")
     assert row().commit == project.first
     assert project.run() == ("a", "passed")
     assert row().commit == fix
 
 
-def test_failed_attempts_are_shown_until_a_scenario_passes_on_its_first_attempt(project: Project) -> None:
+def test_failed_attempts_are_counted_across_passes(project: Project) -> None:
     project.run(failing="b")
     second = project.change_source("second")
     project.run(failing="b")
-    assert row().figures == '3 minutes; "b" failed on attempt 2; failed: "b"'
+    assert row().figures == '3 minutes; "b" failed again after 1 failed attempt; failed: "b"'
     project.change_source("third")
     assert project.run("--fixed") == ("b", "passed")
     project.clone("--depth=1")
     project.run("--minutes=0")
-    assert row().figures == '3 minutes; "b" passed on attempt 3'
+    assert row().figures == '3 minutes; "b" passed after 2 failed attempts'
     assert long_results.read("chaos")["b"]["failure_messages"] == {project.first: "first", second: "second"}
     attempts = {name: result.get("failed_attempts") for name, result in long_results.read("chaos").items()}
     assert attempts == {"a": None, "b": [project.first, second], "c": None}
     project.change_source("fourth")
-    project.run()
-    assert row().figures == "3 minutes"
+    assert project.run() == ("abc", "passed")
+    assert row().figures == '3 minutes; "b" passed after 2 failed attempts'
+    fifth = project.change_source("fifth")
+    project.run(failing="b")
+    project.change_source("sixth")
+    project.run("--fixed")
+    assert row().figures == '3 minutes; "b" passed after 3 failed attempts'
+    assert list(long_results.read("chaos")["b"]["failure_messages"]) == [project.first, second, fifth]
 
 
 def test_failed_attempt_with_several_commits_is_recorded_with_the_latest() -> None:
