@@ -71,7 +71,7 @@ else
 	@$(BIN)/python -m tools.ci.run $(TIERS) $(if $(MUST),--must "$(filter-out $(OPTIONAL_TIERS),$(MUST))")
 endif
 
-test-long: .venv/ready ## Run everything that CI omits, and record the results in the manual (about 16 hours); run a piece with MINUTES=N, or with PART=tiers|e2e|chaos|alerts|deployment|etcd|kubernetes|large-store|limits|mutants|soak and ONLY="NAME;NAME"
+test-long: .venv/ready ## Run everything that CI omits, and record the results in the manual (about 19 hours); run a piece with MINUTES=N, or with PART=tiers|e2e|chaos|alerts|deployment|etcd|kubernetes|large-store|limits|mutants|soak and ONLY="NAME;NAME"
 	@$(BIN)/python -m tools.ci.long $(PART) $(if $(HOURS),--hours $(HOURS)) $(if $(FIXED),--fixed) $(if $(ONLY),--only "$(ONLY)") $(if $(MINUTES),--minutes $(MINUTES))
 
 SEEDS ?= 20
